@@ -55,7 +55,8 @@ class Execution(Plugin):
     ``Local.privacy`` runs with the backend ``private``.
 
     ``fused`` trains client by client in loops compiled by Numba (about 15 seconds, once per machine), on
-    ``Placement.threads`` threads. Its results are bit-identical on any number of threads and on any CPU.
+    ``Placement.threads`` threads. Its results are bit-identical on any number of threads. With cross-entropy or squared
+    error they are so on any CPU too; torch computes other losses.
 
     Paper: none.
 

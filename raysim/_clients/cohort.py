@@ -21,7 +21,7 @@ from torch.nn import functional as F
 
 from raysim._clients.backends import gradient_accumulation
 from raysim._clients.backends.local_step import compute_step_gradient
-from raysim._clients.backends.stacked_rule_loss import backend_for_rule_loss
+from raysim._clients.backends.rule_loss_choice import backend_for_rule_loss
 from raysim._clients.batch_norm_statistics import BlockStatistics
 from raysim._clients.batches import Batches, per_client_example_indices, whole
 from raysim._clients.broadcast_table import Table

@@ -63,8 +63,8 @@ def loss(function: Callable[..., Tensor], *values: Any, per_example: bool = Fals
             example, [B], or their mean. Torch's random functions draw from the step's key in it.
         values: what all clients share, such as tensors and numbers; ``Each``; or ``Frozen``.
         per_example: the function returns the loss of each example, and that depends on no other example nor on their
-            number, except through the network. A GPU then pads the batches, and computes all clients in one call
-            instead of one for each size of batch.
+            number, except through the network. A GPU and the backend ``fused`` then pad the batches, and compute all
+            clients in one call instead of one for each size of batch.
     """
     if not callable(function):
         raise ConfigError(f"parts.loss needs a function of (net, x_B, y_B, *values), got {shown(function)}.")
@@ -209,12 +209,14 @@ class LossCallStats:
         trained: its examples that passed a network with a gradient.
         forward: those that passed one without.
         stacks: False once ``vmap`` has failed on the function.
+        compiles: False once it has asked for something that the compiled loops cannot do.
     """
 
     examples: int = 0
     trained: int = 0
     forward: int = 0
     stacks: bool = True
+    compiles: bool = True
 
 
 @dataclass(frozen=True, eq=False)
@@ -238,6 +240,12 @@ class BlockLoss:
     def of(self, index: slice | Tensor | list[int]) -> BlockLoss:
         """The loss of some of these clients."""
         return replace(self, place_C=self.place_C[index.tolist() if isinstance(index, Tensor) else index])
+
+    def entries(self) -> list[Tensor]:
+        """Return the entries of these clients in the values that differ between clients."""
+        first, end = int(self.place_C[0]), int(self.place_C[-1]) + 1
+        adjacent = end - first == len(self.place_C)  # then frozen models need no copy
+        return self.values.entries(slice(first, end) if adjacent else torch.from_numpy(self.place_C))
 
     @property
     def passes(self) -> float:
@@ -264,7 +272,7 @@ class BlockLoss:
             real_B = None if weight_B is None or not network.statistics else weight_B > 0
             net = Net(network, state, self.values.head, key, real_B)
             self.values.set_outside_vmap(network.on_cpu.active)
-            draws = _LossRandomness(streams.key(EVALUATION, device=x_B.device) if key is None else key)
+            draws = LossRandomness.of_step(key, x_B.device)
             with network.running.accumulate_across_passes(), draws:
                 return self.mean(net, x_B, y_B, values, counted, weight_B)
 
@@ -324,8 +332,13 @@ def client_loss_context(
     return contextlib.nullcontext() if loss is None else loss.of_client(c)
 
 
-class _LossRandomness(KeyedRandomness):
+class LossRandomness(KeyedRandomness):
     """Draws other numbers from a step's key than the network does."""
 
     purpose = "rule's loss"
     caller = "The rule's loss calls torch.{}"
+
+    @classmethod
+    def of_step(cls, key: Tensor | None, device: torch.device) -> LossRandomness:
+        """Draw from a step's key; outside training the numbers are always the same."""
+        return cls(streams.key(EVALUATION, device=device) if key is None else key)

@@ -11,7 +11,7 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim import losses
 from raysim._clients.backend_choice import choose_backend
-from raysim._clients.backends.fused_numba import unsupported_reason
+from raysim._clients.backends.fused_programs import unsupported_reason
 from raysim._clients.datasets.examples_on_disk import load_training_set
 from raysim._clients.neural_network.linear_chain_training import has_analytic_gradient
 from raysim._coordinator.prepare import prepare

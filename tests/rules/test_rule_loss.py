@@ -119,8 +119,11 @@ def with_loss(function, *values):
 @pytest.mark.parametrize(
     ("rule", "loss", "form"),
     [
-        *((MOON, moon, form) for form in ("loop", "stacked", "inplace", "auto", "torch", "function")),
-        *((rs.rules.FedLC(), fedlc, form) for form in ("loop", "stacked")),
+        *(
+            (MOON, moon, form)
+            for form in ("loop", "stacked", "inplace", "fused", "auto", "torch", "function")
+        ),
+        *((rs.rules.FedLC(), fedlc, form) for form in ("loop", "stacked", "fused")),
     ],
 )
 def test_methods_equal_their_loops(rule, loss, form):
@@ -142,7 +145,7 @@ def test_methods_reduce_to_fedavg_with_its_dropout(rule, form, local):
     assert_equal(sim, sim.replaced(rule=rs.rules.Averaging()).run(None).model().state_dict())
 
 
-@pytest.mark.parametrize("form", ["loop", "stacked", "torch"])
+@pytest.mark.parametrize("form", ["loop", "stacked", "fused", "torch"])
 class TestInEachForm:
     @pytest.mark.slow
     def test_frozen_models_have_their_own_running_statistics(self, form):

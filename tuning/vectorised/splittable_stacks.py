@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from raysim._clients.backends.fused_programs import has_kernel_loss
 from raysim._clients.hardware.threads import threads
 from raysim._clients.hardware.torch_defaults import use_torch_defaults
 from raysim._coordinator.invariants.check_rule_on_gpu import why_rule_may_fail_on_gpu
@@ -41,7 +42,11 @@ def can_split_bit_exactly(simulations: Sequence[Simulation]) -> bool:
         blocks = set()
         for sim in simulations:
             prepared = prepare(sim, try_rule=why_rule_may_fail_on_gpu)
-            if prepared.backend != "fused" or prepared.sizes.kept_client:
+            if (
+                prepared.backend != "fused"
+                or not has_kernel_loss(prepared.network)
+                or prepared.sizes.kept_client
+            ):
                 return False
             blocks.add(prepared.block)
     return len(blocks) == 1 or not needs_runtime_guard(

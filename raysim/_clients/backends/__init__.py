@@ -8,8 +8,10 @@ stacked_vmap.py           all clients at once, by ``vmap``; stacked_rule_loss.py
                           stacked_autograd.py has the backward pass of both
 inplace_linear.py         chains of linear layers, with gradients written directly into parameters or momentum
 fused_numba.py            small networks, client by client, in the Numba loops of ``_clients/numba_kernels``;
-                          fused_choice.py decides when it is fastest, fused_optimizer_arrays.py converts optimisers for
-                          it
+                          fused_choice.py decides when it is fastest, fused_programs.py has the stages of its passes,
+                          fused_calls.py calls the loops, fused_optimizer_arrays.py converts optimisers for them
+fused_any_loss.py         the same loops around any loss, whose network is that of fused_net.py
+rule_loss_choice.py       chooses which backend computes a rule's loss
 torch_compiled.py         all clients at once, compiled by ``torch.compile``
 dpsgd.py                  DP-SGD: noise, and clipped gradients of single examples (``_clients/dpsgd``)
 user_training.py          one client after another, by the user's torch optimiser or training function

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 
 import torch
 
-from raysim._clients.backends.fused_numba import network_stage_graph
 from raysim._clients.backends.fused_optimizer_arrays import has_kernel_formula
+from raysim._clients.backends.fused_programs import network_stage_graph
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.neural_network.tracing.layer_descriptions import FROZEN, Convolution, LinearStage, Stage
 from raysim._clients.neural_network.tracing.trace_forward import NoStages
@@ -25,7 +25,7 @@ The threshold is per round, not per run: a run that is extended must be bit-iden
 long.
 """
 FROM_THE_LOOP, TINY = 4e8, 1 << 14
-"""The same where short rounds would be slower than a loop by hand: in a loop, or in a stack of more parameters."""
+"""The same where short rounds would be slower than a loop by hand: in a loop, or with more parameters."""
 STEP = 5e7
 """Python's part of a client's step through torch's layers, which the loops save."""
 STAGES = 14
@@ -52,9 +52,9 @@ def reason_to_avoid_fused(network: NetworkFunction, local: Local, batch: float) 
         return str(error)
     optimizers = [local.optimizer, *filter(None, (entry.optimizer for entry in local.layers))]
     lr_changes = is_per_step_schedule(local.optimizer.lr) or bool(local.layers)
-    if part := local.objective or next(
-        (o for o in optimizers if not has_kernel_formula(o, lr_changes)), None
-    ):
+    part = local.objective or next((o for o in optimizers if not has_kernel_formula(o, lr_changes)), None)
+    # The loops can still take the gradients, which pays only in convolutions.
+    if part and not any(isinstance(stage, Convolution) for stage in stages):
         return f"the compiled loops have no formula for {type(part).__name__}"
     moments = sum(rows.shape[1] > 1 for rows in local.optimizer.init(torch.zeros(1, 2)).values())
     if _estimate_saving_per_step(stages, batch, moments) <= 0:
@@ -72,8 +72,9 @@ def suits_fused(network: NetworkFunction, local: Local, batch: float, passes: fl
         passes: examples that pass through the network in a round.
         otherwise: the backend that would train it.
     """
+    least = FROM_THE_LOOP if otherwise == "loop" or network.P > TINY else COMPILED_FROM
     if otherwise == "inplace":  # which has no steps through torch's layers
-        return 6 * network.P * passes >= COMPILED_FROM and not reason_to_avoid_fused(network, local, batch)
+        return 6 * network.P * passes >= least and not reason_to_avoid_fused(network, local, batch)
     if reason_to_avoid_fused(network, local, batch):
         return False
     products = sum(
@@ -82,7 +83,7 @@ def suits_fused(network: NetworkFunction, local: Local, batch: float, passes: fl
         if isinstance(stage, (LinearStage, Convolution))
     )
     work = passes * (6 * products + STEP / max(batch, 1))
-    return work >= (FROM_THE_LOOP if otherwise == "loop" or network.P > TINY else COMPILED_FROM)
+    return work >= least
 
 
 def _estimate_saving_per_step(stages: Sequence[Stage], batch: float, moments: int) -> float:

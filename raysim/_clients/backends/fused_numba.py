@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING
 
 import numpy as np
 import torch
@@ -20,40 +20,37 @@ from torch import Tensor
 
 from raysim._clients.backends.backend import Backend, mean_loss_report
 from raysim._clients.backends.client_loop import Loop
-from raysim._clients.backends.fused_optimizer_arrays import (
-    PLAIN,
-    OptimizerFormulaArrays,
-    as_linear_sgd_step,
-    as_padded_numpy_rows,
-    formula_coefficients,
-    has_kernel_formula,
-    learning_rate_factors,
-    optimizer_moments,
-    per_client_column,
+from raysim._clients.backends.fused_any_loss import AnyLoss
+from raysim._clients.backends.fused_calls import (
+    ExampleArrays,
+    KernelSteps,
+    StartRowAddresses,
+    take_steps,
+    tokens_as_floats,
+    unpadded_example_counts,
+    write_gradients,
+)
+from raysim._clients.backends.fused_optimizer_arrays import as_linear_sgd_step, has_kernel_formula
+from raysim._clients.backends.fused_programs import (
+    eval_mode_stages,
+    has_kernel_loss,
+    network_stage_graph,
+    unsupported_reason,
 )
 from raysim._clients.backends.gradient_accumulation import microbatch_random_key
 from raysim._clients.backends.gradient_cache import GradientCache
 from raysim._clients.backends.inplace_linear import InPlace
 from raysim._clients.batches import Batches, ShardedTrainingSet
 from raysim._clients.datasets.examples_on_disk import iter_loaded_examples
-from raysim._clients.hardware import threads
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.neural_network.linear_chain_training import chain_from_stages
 from raysim._clients.neural_network.loss_of_probabilities import loss_of_logits
 from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._clients.neural_network.tracing.layer_descriptions import (
-    Dropout,
     Embedding,
-    Gather,
-    Graph,
-    Node,
-    Softmax,
-    TokenShift,
 )
-from raysim._clients.neural_network.tracing.trace_forward import NoStages, trace_stage_graph
-from raysim._clients.optimizer_formulas import Velocity
+from raysim._clients.neural_network.tracing.trace_forward import NoStages
 from raysim._clients.regularisers import Term
-from raysim._clients.training.per_layer_optimizer import ByLayer
 from raysim._clients.training.per_trial_hyperparameters import VARIED
 from raysim._clients.training.training_inputs_and_result import (
     LocalStep,
@@ -63,7 +60,7 @@ from raysim._clients.training.training_inputs_and_result import (
     weighted_sum,
 )
 from raysim._core import streams
-from raysim._core.losses import CrossEntropy, SquaredError, name_of
+from raysim._core.losses import CrossEntropy
 from raysim._core.optimizer_interface import Objective, Rows
 from raysim._core.plugin import ConfigError
 
@@ -79,47 +76,12 @@ _NO_STAGES = (
 )
 
 
-def network_stage_graph(network: NetworkFunction, training: bool = True) -> Graph:
-    """Return the stages in which this backend trains a network, or computes it outside training.
-
-    Raises:
-        NoStages: it cannot; the message names the layer or the loss.
-    """
-    loss = loss_of_logits(network.loss)
-    if type(loss) not in (CrossEntropy, SquaredError):
-        raise NoStages(f"the loss is {name_of(loss)}, not CrossEntropy or SquaredError")
-    graph = trace_stage_graph(network, training)
-    if loss is network.loss:
-        return graph
-    *before, last = graph.nodes
-    if not isinstance(last.stage, Softmax):
-        raise NoStages("the network returns probabilities that do not come from a last softmax")
-    return Graph([*before, Node(Softmax(log=True), last.inputs)], graph.constants)
-
-
-def unsupported_reason(network: NetworkFunction) -> str:
-    """Return the reason why this backend cannot train a network, for a message; "" if it can."""
-    try:
-        network_stage_graph(network)
-    except NoStages as error:
-        return str(error)
-    return ""
-
-
-def _eval_mode_stages(network: NetworkFunction) -> Graph | None:
-    """Return the stages for losses and gradients on all data; None if they would need keys, or if there are none."""
-    try:
-        graph = network_stage_graph(network, training=False)
-    except NoStages:
-        return None
-    return None if any(isinstance(stage, Dropout) for stage in graph.stages) else graph
-
-
 class Fused(Backend):
     """Trains in compiled loops. Supports all optimisers that have a formula, with terms, pulls and clipping.
 
     The loops also take single gradients: for other optimisers, augmented images and rules that request gradients. Plain
-    perceptrons take these as in the backend ``inplace``, and networks with an embedding as in ``loop``.
+    perceptrons take these as in the backend ``inplace``, and networks with an embedding as in ``loop``. Losses other
+    than cross-entropy and squared error are left to ``fused_any_loss.py``.
     """
 
     block_scale = 4  # one client at a time is in the cache, and every block costs some calls
@@ -136,17 +98,28 @@ class Fused(Backend):
         # torch's threads keep spinning after each operation and would slow down ours
         torch.set_num_threads(1)
         graph = self._graph
-        self._outside = graph if network.chain else _eval_mode_stages(network)
-        alike = self._outside is not None and self._outside.nodes == graph.nodes and not graph.constants
+        self._outside = graph if network.chain else eval_mode_stages(network)
+        self._has_loss = has_kernel_loss(network)
+        alike = (
+            self._has_loss
+            and self._outside is not None
+            and self._outside.nodes == graph.nodes
+            and not graph.constants
+        )
         chain = network.chain or (chain_from_stages(graph.stages, network.loss) if alike else None)
+        self.any_loss = AnyLoss(network, objective)
         self._other = InPlace(network, objective, chain) if chain else Loop(network, objective)
-        self._single = not chain and not any(isinstance(stage, Embedding) for stage in graph.stages)
+        if not self._has_loss and not chain:
+            self._other = self.any_loss
+        self._single = (
+            self._has_loss and not chain and not any(isinstance(stage, Embedding) for stage in graph.stages)
+        )
         self._programs: dict[tuple[bool, frozenset[int]], CompiledNetwork] = {}
         self._kept = GradientCache()
 
     @classmethod
     def refusal(cls, network: NetworkFunction, device: str) -> str:
-        """Refuse a GPU, and layers or losses for which there are no loops."""
+        """Refuse a GPU, and layers for which there are no loops."""
         if device != "cpu":
             return "Execution.backend 'fused' runs on CPUs, and this experiment on a GPU. Use 'auto' instead."
         reason = unsupported_reason(network)
@@ -161,7 +134,7 @@ class Fused(Backend):
         graph = self._graph if training else self._outside
         held = frozenset(columns.start for columns in frozen or ())
         few = self.network.few
-        if graph and few is not None and (training, held) not in self._programs:
+        if self._has_loss and graph and few is not None and (training, held) not in self._programs:
             self._programs[training, held] = CompiledNetwork(
                 graph, few.shape[1:], self.network.statistics, held
             )
@@ -214,7 +187,9 @@ class Fused(Backend):
         if arrays is None:
             return None
         grad_CP = at.new_empty(len(ids_C), self.network.P)
-        _write_gradients(program, arrays, (index_CB, size_C1, None), at, grad_CP)
+        write_gradients(
+            program, KernelSteps.single(arrays, index_CB, size_C1, program.keys(None)), at, grad_CP
+        )
         if weight_C is None:
             return grad_CP
         self._kept.keep(examples, ids_C, at, grad_CP)
@@ -231,12 +206,13 @@ class Fused(Backend):
             return None
         C, B = batch.y_CB.shape[:2]
         arrays = self._laid_out(batch.x_CB.flatten(0, 1), batch.y_CB.flatten(0, 1), program)
-        size_C1 = _unpadded_example_counts(batch)
+        size_C1 = unpadded_example_counts(batch)
         if arrays is None or size_C1 is None:
             return None
         grad_CP = memory(x_CP)
-        index_CB = np.arange(C * B).reshape(C, B)
-        loss_C = _write_gradients(program, arrays, (index_CB, size_C1, batch.key_C), x_CP, grad_CP)
+        key_CKD = program.keys(batch.key_C if batch.key_C is None else batch.key_C[:, None])
+        steps = KernelSteps.single(arrays, np.arange(C * B).reshape(C, B), size_C1, key_CKD)
+        loss_C = write_gradients(program, steps, x_CP, grad_CP)
         if S := self.network.statistics:  # their values after the batch, not their change
             grad_CP[:, -S:] += x_CP[:, -S:].detach()
         return torch.from_numpy(loss_C), grad_CP
@@ -246,6 +222,8 @@ class Fused(Backend):
     @torch.no_grad()
     def train(self, training: LocalTraining) -> LocalTrainingResult:
         """Train the clients one after another, each through all of its steps."""
+        if not self._has_loss:
+            return self.any_loss.train(training)
         if not self._supports(training.batches, training.step):
             return (super() if self._single else self._other).train(training)
         if summed := self._try_summed_sgd_step(training) or self._try_factored_training(training):
@@ -362,6 +340,7 @@ class Fused(Backend):
     def release(self) -> None:
         """Free the memory for gradients, and the copied examples."""
         super().release()
+        self.any_loss.release()
         self._kept = GradientCache()
         if layer := vars(self).get("_first_layer"):
             layer.release()
@@ -375,7 +354,7 @@ class Fused(Backend):
 
     def _training_set_arrays(
         self, examples: ShardedTrainingSet, program: CompiledNetwork
-    ) -> _ExampleArrays | None:
+    ) -> ExampleArrays | None:
         """The training set in the loops' layout, made once; None if its types or shapes do not fit them."""
         if getattr(self, "_read", (None,))[0] is not examples:
             x = examples.x
@@ -383,11 +362,11 @@ class Fused(Backend):
             if not examples.in_memory:
                 x, y = examples.at(torch.zeros(1, dtype=torch.int64))  # one example shows type and shape
             elif not x.is_floating_point():
-                x = _tokens_as_floats(x, self._graph)
+                x = tokens_as_floats(x, self._graph)
             self._read = examples, self._laid_out(x, y, program)
         return self._read[1]
 
-    def _laid_out(self, x: Tensor, y: Tensor, program: CompiledNetwork) -> _ExampleArrays | None:
+    def _laid_out(self, x: Tensor, y: Tensor, program: CompiledNetwork) -> ExampleArrays | None:
         few = self.network.few
         outputs = program.outputs
         if x.dtype != torch.float32 or not x.is_cpu or few is None or x.shape[1:] != few.shape[1:]:
@@ -395,17 +374,15 @@ class Fused(Backend):
         x_NI = x.detach().reshape(len(x), -1).contiguous().numpy()
         if isinstance(loss_of_logits(self.network.loss), CrossEntropy):
             fits = y.dim() == 1 and y.dtype == torch.int64 and 0 <= int(y.min()) <= int(y.max()) < outputs
-            return (
-                _ExampleArrays(x_NI, y.contiguous().numpy(), np.empty((0, 0), np.float32)) if fits else None
-            )
+            return ExampleArrays(x_NI, y.contiguous().numpy(), np.empty((0, 0), np.float32)) if fits else None
         y_NO = y.reshape(len(y), -1)
         fits = y.dtype == torch.float32 and y_NO.shape[1] == outputs
-        return _ExampleArrays(x_NI, np.empty(0, np.int64), y_NO.contiguous().numpy()) if fits else None
+        return ExampleArrays(x_NI, np.empty(0, np.int64), y_NO.contiguous().numpy()) if fits else None
 
     def _run_training_kernels(
         self,
         x_CP: Tensor,
-        starts: _StartRowAddresses | None,
+        starts: StartRowAddresses | None,
         state: Rows,
         batches: Batches,
         step: LocalStep,
@@ -414,48 +391,22 @@ class Fused(Backend):
 
         If ``starts`` are given, the rows receive the updates instead.
         """
-        torch.autograd.graph.increment_version([x_CP, *state.values()])  # torch does not see the loops write
-        C, P = x_CP.shape
         program = self._compiled_program(batches.keys, step.frozen)
-        T = P - self.network.statistics
         assert program is not None  # see ``_supports``
-        term = step.term or Term()
-        pull = step.pull
-        loss_C = np.zeros(C, np.float32)
-        size_CK, steps_C = _sizes(batches)
-        formulas = OptimizerFormulaArrays(step, state, C, T, P)
-        at_once = min(batches.at_once or batches.width, batches.width)
-        batches_per_step = math.ceil(batches.width / at_once)
-        scale = formulas.decay + term.scale
-        whole_gradient = None
-        if step.clip_norm or batches.at_once or step.frozen or isinstance(step.optimizer, ByLayer):
-            scale = term.scale
-            whole_gradient = (float(step.clip_norm or 0), batches_per_step, *formulas.runs())
-        arguments = (
-            (
-                as_padded_numpy_rows(x_CP),
-                starts.address_C if starts else np.empty(0, np.int64),
-                *formulas.moments,
-            ),
-            formulas.numbers,
-            (per_client_column(scale, C), _as_read_rows_array(term.linear, T)),
-            (
-                per_client_column(pull.strength if pull else 0, C),
-                _as_read_rows_array(pull and pull.towards, P),
-            ),
-            loss_C,
-            whole_gradient,
-        )
+        batches_per_step = math.ceil(batches.width / (batches.at_once or batches.width))
         key_CKD = program.keys(_step_keys(batches, batches_per_step) if program.dropouts else None)
-        for clients, arrays, index_KCB in self._example_arrays(batches, program):
-            given = tuple(arrays), (index_KCB, size_CK, steps_C, key_CKD), *arguments
-            _train(program, at_once, given, clients)
-        formulas.finish(steps_C)
-        return torch.from_numpy(loss_C)
+        steps = KernelSteps(
+            *_sizes(batches),
+            key_CKD,
+            self._example_arrays(batches, program),
+            batches.at_once,
+            batches_per_step,
+        )
+        return take_steps(program, steps, x_CP, starts, state, step)
 
     def _example_arrays(
         self, batches: Batches, program: CompiledNetwork
-    ) -> Iterator[tuple[tuple[int, int], _ExampleArrays, np.ndarray]]:
+    ) -> Iterator[tuple[tuple[int, int], ExampleArrays, np.ndarray]]:
         """Ranges of clients, arrays that hold their examples, and the examples of each step, [K, C, B]."""
         arrays = self._training_set_arrays(batches.examples, program)
         assert arrays is not None
@@ -471,124 +422,18 @@ class Fused(Backend):
             yield clients, arrays, index_KCB
 
 
-class _StartRowAddresses(NamedTuple):
-    """The address of the row that each client starts from, [C], and the tensors that must outlive its use."""
-
-    address_C: np.ndarray
-    memory: object
-
-    @classmethod
-    def of(cls, rows: Tensor | Sequence[Tensor], row_C: np.ndarray, P: int) -> _StartRowAddresses:
-        """Locate each client's row, in one tensor or in a tensor for each row."""
-        if isinstance(rows, Tensor):
-            rows = rows.reshape(-1, P).contiguous()
-            fit = rows.dtype == torch.float32
-            address_V = rows.data_ptr() + 4 * P * np.arange(len(rows))
-        else:
-            rows = [row.contiguous() for row in rows]
-            fit = all(row.dtype == torch.float32 and row.numel() == P for row in rows)
-            address_V = np.array([row.data_ptr() for row in rows])
-        if not fit or not rows[0].is_cpu:  # the loops would read other memory
-            raise ValueError(f"Clients must start from float32 rows of {P} numbers on the CPU.")
-        return cls(address_V[row_C], rows)
-
-
-def _start_row_addresses(training: LocalTraining) -> _StartRowAddresses:
+def _start_row_addresses(training: LocalTraining) -> StartRowAddresses:
     start = training.start
     C, P = training.x_CP.shape
     if isinstance(start, Models):
-        return _StartRowAddresses.of(start.table.rows, start.model_C, P)
-    return _StartRowAddresses.of(start, np.arange(C) % (start.numel() // P), P)
-
-
-def _as_read_rows_array(t: Tensor | None, P: int) -> np.ndarray:
-    """Rows to read: one for each client, or a few that clients use in turn; no rows for None."""
-    return np.empty((0, P), np.float32) if t is None else t.reshape(-1, P).contiguous().numpy()
-
-
-class _ExampleArrays(NamedTuple):
-    """Inputs [N, I], and either labels [N] or targets [N, O]; the other is empty."""
-
-    x_NI: np.ndarray
-    label_N: np.ndarray
-    y_NO: np.ndarray
-
-
-def _tokens_as_floats(x: Tensor, graph: Graph) -> Tensor:
-    """Tokens as float32, shifted as the network does; unchanged if one is not in its embedding, for torch to refuse."""
-    shifted = x.reshape(len(x), -1)
-    columns = {0: np.arange(shifted.shape[1])}  # of the results that are tokens
-    for result, (stage, inputs) in enumerate(graph.nodes, 1):
-        if isinstance(stage, TokenShift):
-            shifted = shifted + torch.tensor(stage.offset)
-            columns[result] = columns[0]
-        elif isinstance(stage, Gather) and inputs[0] in columns:
-            columns[result] = columns[inputs[0]][stage.index]
-        elif isinstance(stage, Embedding):
-            lowest, highest = shifted[:, columns[inputs[0]]].aminmax()
-            if lowest < 0 or highest >= stage.number:
-                return x
-    return shifted.to(torch.float32).view(x.shape)
+        return StartRowAddresses.of(start.table.rows, start.model_C, P)
+    return StartRowAddresses.of(start, np.arange(C) % (start.numel() // P), P)
 
 
 def _step_keys(batches: Batches, A: int) -> Tensor:
     """The key of each client's batches, [C, K A], for steps of A batches."""
     key_CK = streams.key(batches.key_C[:, None], "step", torch.arange(batches.steps))
     return torch.stack([microbatch_random_key(key_CK, number) for number in range(A)], 2).flatten(1)
-
-
-def _train(program: CompiledNetwork, examples: int, given: Sequence[Any], clients: tuple[int, int]) -> None:
-    """Train a range of clients on batches of at most this many examples. Each thread takes the next client."""
-    from raysim._clients.numba_kernels.training import train
-
-    threads.split_among_threads(
-        clients, lambda left: train(program.allocate_for_thread(examples), *given, left)
-    )
-
-
-def _write_gradients(
-    program: CompiledNetwork,
-    arrays: _ExampleArrays,
-    batch: tuple[np.ndarray, np.ndarray, Tensor | None],
-    at: Tensor,
-    grad_CP: Tensor,
-) -> np.ndarray:
-    """Compute gradients as a plain step of size -1, and return the losses, [C].
-
-    Args:
-        program: the network.
-        arrays: the examples.
-        batch: each client's positions in them, [C, B]; how many of these count, [C, 1]; and its key, [C].
-        at: the point, [P] or [C, P].
-        grad_CP: receives the gradients.
-    """
-    index_CB, size_C1, key_C = batch
-    C, P = grad_CP.shape
-    loss_C = np.zeros(C, np.float32)
-    starts = _StartRowAddresses.of(at.detach(), np.arange(C) % (at.numel() // P), P)
-    key_CKD = program.keys(key_C if key_C is None else key_C[:, None])
-    given = (
-        tuple(arrays),
-        (index_CB[None], size_C1, np.ones(C, np.int64), key_CKD),
-        (as_padded_numpy_rows(grad_CP), starts.address_C, *optimizer_moments(PLAIN, {}, C, P)),
-        (*formula_coefficients(Velocity(), -1.0, {}, C), learning_rate_factors(None)),
-        (per_client_column(0.0, C), _as_read_rows_array(None, P)),
-        (per_client_column(0.0, C), _as_read_rows_array(None, P)),
-        loss_C,
-        None,
-    )
-    _train(program, index_CB.shape[1], given, (0, C))
-    return loss_C
-
-
-def _unpadded_example_counts(batch: Batch) -> np.ndarray | None:
-    """Examples of each client before the padding, [C, 1]; None unless their weights are those of a plain mean."""
-    C, B = batch.y_CB.shape[:2]
-    weight_CB = batch.weight_CB
-    if weight_CB is None:
-        return np.full((C, 1), B)
-    size_C1 = (weight_CB > 0).sum(1, keepdim=True)
-    return size_C1.numpy() if torch.allclose(weight_CB, (torch.arange(B) < size_C1) / size_C1) else None
 
 
 def _is_proximal(term: Term | None, start_P: Tensor) -> bool:

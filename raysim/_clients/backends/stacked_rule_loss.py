@@ -1,4 +1,4 @@
-"""Gradients of a rule's loss for all clients at once, and the choice of the backend that computes such a loss."""
+"""Gradients of a rule's loss for all clients at once, by torch alone."""
 
 from __future__ import annotations
 
@@ -10,11 +10,10 @@ import torch
 from torch import Tensor
 from torch.func import vmap
 
-from raysim._clients.backends.backend import Backend
 from raysim._clients.backends.client_loop import Loop
 from raysim._clients.backends.stacked_autograd import compute_stack_gradients, join_gradients
-from raysim._clients.backends.stacked_vmap import Stacked
 from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
+from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.neural_network.layers.vmap_replacements import stackable
 from raysim._clients.neural_network.stacked_minibatch import Batch, put_rows, take_rows
 from raysim._clients.rule_defined_loss import BlockLoss
@@ -25,15 +24,9 @@ LARGE = 1 << 16
 """Parameters of a perceptron from which a loop is faster on a CPU, since one client stays in the cache."""
 
 
-def backend_for_rule_loss(backend: Backend, clients: int) -> Backend:
-    """Return the backend that computes a rule's loss, since those without autograd know only their built-in loss."""
-    if isinstance(backend, Loop):
-        return backend
-    network = backend.network
-    pays = network.device.type != "cpu" or (clients >= FEWEST and network.P < LARGE)
-    if isinstance(backend, Stacked) or (network.chain and pays):
-        return StackedLoss(network, backend.objective)
-    return Loop(network, backend.objective)
+def pays_to_stack(network: NetworkFunction, clients: int) -> bool:
+    """Return whether a perceptron computes a rule's loss faster in a stack than in a loop."""
+    return bool(network.chain) and (network.device.type != "cpu" or (clients >= FEWEST and network.P < LARGE))
 
 
 class StackedLoss(Loop):
@@ -75,7 +68,7 @@ class StackedLoss(Loop):
         grad_CP = self.gradient_buffer(x_CP)
         self.unused = []
         padded = loss.per_example and network.device.type != "cpu"
-        for ranges, stack in _group_clients_by_batch_size(batch, padded):
+        for ranges, stack in group_clients_by_batch_size(batch, padded):
             clients = [c for rows in ranges for c in range(rows.start, rows.stop)]
             x_AP = take_rows(x_CP, ranges)
             losses = functools.partial(self._losses_and_statistics, batch=stack, loss=loss.of(clients))
@@ -108,18 +101,14 @@ class StackedLoss(Loop):
             value = loss_at(state, x_B, y_B, weight_B, key)
             return (value, network.running.after(state)) if network.statistics else (value,)
 
-        first = int(loss.place_C[0])
-        end = int(loss.place_C[-1]) + 1
-        adjacent = end - first == len(loss.place_C)  # then frozen models need no copy
-        entries = loss.values.entries(slice(first, end) if adjacent else torch.from_numpy(loss.place_C))
-        given = (state, batch.x_CB, batch.y_CB, batch.weight_CB, batch.key_C, entries)
+        given = (state, batch.x_CB, batch.y_CB, batch.weight_CB, batch.key_C, loss.entries())
         stacked = vmap(of_client, in_dims=tuple(None if value is None else 0 for value in given))
         target = "cuda" if network.recurrent else network.target
         with stackable(network.device, network.autocast, target, folds=True):
             return stacked(*given)
 
 
-def _group_clients_by_batch_size(batch: Batch, padded: bool) -> list[tuple[list[slice], Batch]]:
+def group_clients_by_batch_size(batch: Batch, padded: bool) -> list[tuple[list[slice], Batch]]:
     """Return ranges of rows with their examples: all of them if ``padded``, otherwise for each size of batch."""
     if padded or batch.weight_CB is None:
         return [([slice(0, len(batch.y_CB))], batch)]

@@ -71,7 +71,7 @@ def head_names(network: NetworkFunction) -> list[str]:
     return [name for name in network.columns if network.parameters.named[name] in own]
 
 
-def _suspend_keyed_randomness() -> AbstractContextManager[Any]:
+def suspend_keyed_randomness() -> AbstractContextManager[Any]:
     """Suspend a loss's ``KeyedRandomness``, which slows every call of torch. A network that draws enters its own."""
     keyed = isinstance(current_mode(), KeyedRandomness)
     return suspend_mode() if keyed else contextlib.nullcontext()
@@ -84,6 +84,14 @@ class NetworkCallCounts:
     number: int = 0
     trained: int = 0
     forward: int = 0
+
+    def count(self, examples: int) -> None:
+        """Count a call that has just been made."""
+        self.number += 1
+        if torch.is_grad_enabled():
+            self.trained += examples
+        else:
+            self.forward += examples
 
 
 class Net:
@@ -119,11 +127,7 @@ class Net:
         """Return the outputs for inputs [B, ...]. In training, each call has its own dropout."""
         with self._autocast_context():
             out_B = self._outputs(x_B)
-        self.calls.number += 1
-        if torch.is_grad_enabled():
-            self.calls.trained += len(x_B)
-        else:
-            self.calls.forward += len(x_B)
+        self.calls.count(len(x_B))
         return out_B
 
     @property
@@ -212,7 +216,7 @@ class Net:
         key = self._key
         if key is not None and self.calls.number:
             key = streams.key(key, "call", self.calls.number)
-        with _suspend_keyed_randomness(), self._network.on_cpu.greyscale_as_channels_last():
+        with suspend_keyed_randomness(), self._network.on_cpu.greyscale_as_channels_last():
             return self._network.outputs(self._state, x_B, key, self._real_B)
 
     def _parameters_by_name(self) -> dict[str, Tensor]:

@@ -1,7 +1,7 @@
 """Loops compiled by Numba, which train small networks for the backend ``fused`` and read rows of files.
 
-training.py                       all local steps of some clients, or the sum of their gradients; optimizer_steps.py
-                                  takes a step of an optimiser
+training.py                       all local steps of some clients, their forward passes alone, or the sum of their
+                                  gradients; optimizer_steps.py takes a step of an optimiser
 full_gradient_optimizer_steps.py  the same for steps with clipping, several batches or settings by layer
 forward_backward.py               the forward and backward pass through the stages of a network; losses.py comes between
                                   them

@@ -27,7 +27,9 @@ def fields(integers: str, floats: str = "") -> np.dtype:
     return np.dtype([(name, kind) for names, kind in kinds for name in names.split()], align=True)
 
 
-PASS = fields("memory shared row examples w source target keys after constants coming ahead", "beta alpha")
+PASS = fields(
+    "memory shared row examples w source target keys after constants coming ahead resumes", "beta alpha"
+)
 """What all stages of a pass have in common. It computes target <- beta source + alpha gradient at the parameters w.
 
 memory            address of ``shared`` numbers that examples use in turn, followed by a ``row`` of numbers for each
@@ -37,6 +39,7 @@ keys              address of a key for each dropout
 after             address for the running statistics after the batch
 constants         address of the frozen parameters
 coming            address of the addresses of the next batch's inputs, ``ahead`` of them, to load into the cache
+resumes           1 if the memory holds a forward pass already, and the loss's gradient in place of its outputs
 """
 RECORD, FORWARD, BACKWARD, WHOLE = range(4)
 """Columns of a table of stages: addresses of the record and the kernels (0 if no gradient is needed), and 1 or 0."""

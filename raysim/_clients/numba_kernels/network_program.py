@@ -106,6 +106,20 @@ class CompiledNetwork:
         rows_BR = memory[built.shared : built.shared + examples * built.row].reshape(examples, built.row)
         return built.stages, now, rows_BR, (built.out, built.out + self.outputs), after_S
 
+    def allocate_for_clients(self, clients: int, examples: int) -> np.ndarray:
+        """Return memory in which each client keeps a forward pass on so many examples, [C, M]."""
+        return torch.zeros(clients, self.numbers(examples)).numpy()  # torch aligns it
+
+    def numbers(self, examples: int) -> int:
+        """Return how many numbers a pass on so many examples keeps."""
+        return self._built.shared + examples * self._built.row
+
+    def inputs_and_outputs(self, memory_CM: np.ndarray, examples: int) -> tuple[np.ndarray, np.ndarray]:
+        """Return views of that memory, [C, B, I] and [C, B, O]."""
+        built = self._built
+        rows_CBR = memory_CM[:, built.shared : self.numbers(examples)].reshape(-1, examples, built.row)
+        return rows_CBR[:, :, : self.inputs], rows_CBR[:, :, built.out : built.out + self.outputs]
+
     def keys(self, key_CK: Tensor | None) -> np.ndarray:
         """Return the key of each client, step and dropout, [C, K, D], given those of the steps; empty without any."""
         if key_CK is None or not self.dropouts:

@@ -104,6 +104,17 @@ def pull_and_subtract_start(w, strength, towards, begin):
         w[j] -= begin[j]
 
 
+@inner
+def forward_and_loss(network, at, label_B, y_BO):
+    """Return a batch's mean loss, and leave its gradient in place of the outputs; 0 if torch has done so."""
+    stages, now, rows, (out, end), _ = network
+    if now[0].resumes:
+        now[0].w, now[0].examples = address(at), len(y_BO)
+        return 0.0
+    forward(stages, now[0], at, len(y_BO))
+    return mean_loss_and_gradient(rows[: len(y_BO), out:end], label_B, y_BO)
+
+
 @inlined
 def step(network, parameters, state, formula, term, pull, batch, grad, t):
     """Take one step; returns the batch's mean loss, without the term.
@@ -122,7 +133,7 @@ def step(network, parameters, state, formula, term, pull, batch, grad, t):
         t: number of this step for bias correction, 0 for no correction.
     """
     (at, w, begin), (before, (first, second)), (rule, lr, numbers) = parameters, state, formula
-    (stages, now, rows, (out, end), after), (s, b), (strength, z), (label, y) = network, term, pull, batch
+    (stages, now, _, _, after), (s, b), (strength, z), (label, y) = network, term, pull, batch
     T, one = len(w) - len(after), np.float32(1)  # running statistics follow the trained numbers
     # The change of a single plain step is written directly.
     change = rule == PLAIN and len(z) == 0 and len(begin) > 0 and address(begin) == address(at)
@@ -133,8 +144,7 @@ def step(network, parameters, state, formula, term, pull, batch, grad, t):
     elif heavy:  # or into the velocity
         source, target, beta, alpha = before[0], first, numbers[0], one
     copy(at[T:], after)
-    forward(stages, now[0], at, len(y))
-    loss = mean_loss_and_gradient(rows[: len(y), out:end], label, y)
+    loss = forward_and_loss(network, at, label, y)
     backward(stages, now[0], source, target, beta, alpha)
     for j in range(len(b)):
         target[j] += alpha * b[j]

@@ -18,7 +18,7 @@ from raysim._clients.numba_kernels.full_gradient_optimizer_steps import (
     zero_frozen_gradients,
 )
 from raysim._clients.numba_kernels.losses import mean_loss_and_gradient
-from raysim._clients.numba_kernels.optimizer_steps import pull_and_subtract_start, step
+from raysim._clients.numba_kernels.optimizer_steps import forward_and_loss, pull_and_subtract_start, step
 
 TOGETHER = 96
 """Examples of clients with the same model that ``sum_client_gradients`` takes at once, unless one client has more."""
@@ -76,15 +76,14 @@ def accumulate_step_gradient(network, examples, places, room, keys_AD, at, term,
         term: see ``step``.
         grad: receives the gradient.
     """
-    (stages, now, rows, (out, end), after), (s, b), this, loss = network, term, network[1][0], 0.0
+    (stages, now, rows, _, after), (s, b), this, loss = network, term, network[1][0], 0.0
     copy(at[len(at) - len(after) :], after)
     for first in range(0, len(places), len(rows)):
         n = min(len(rows), len(places) - first)
         gather_batch_examples(examples, places[first : first + n], room, 0)
         this.keys = address(keys_AD[first // len(rows)]) if len(keys_AD) else 0
-        forward(stages, now[0], at, n)
         share = n / len(places)
-        loss += share * mean_loss_and_gradient(rows[:n, out:end], room[1][:n], room[2][:n])
+        loss += share * forward_and_loss(network, at, room[1][:n], room[2][:n])
         backward(
             stages, now[0], grad if first else at, grad, np.float32(1) if first else s, np.float32(share)
         )
@@ -100,8 +99,9 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
     Args:
         network: see ``Program.allocate_for_thread``.
         examples: inputs [N, I], and labels [N] or targets [N, O]; the other is empty.
-        batches: examples of each step, [K, C, B]; their number, [C, K]; number of steps of each client, [C]; and
-            the keys of dropouts, [C, K A, D] for steps of A batches, or empty.
+        batches: examples of each step, [K, C, B]; their number, [C, K]; number of steps of each client, [C];
+            the keys of dropouts, [C, K A, D] for steps of A batches, or empty; and for a single step that resumes
+            after ``forward_clients``, the address of each client's memory, [C], or else none.
         rows: x, [C, >= P], receives the trained rows. With the address of the row that each client starts from, [C], x
             receives the change from it instead. Both moments are rows like x, or empty; then all clients start with the
             pair that follows, [P] each, or empty if the rule has no such moment. The last entry is P.
@@ -114,7 +114,7 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
             ``step_parameter_groups``, with numbers for each client. Each case is compiled by itself.
         part: [2], the next client that no thread has taken, and the one after the last.
     """
-    (index_KCB, size_CK, steps_C, key_CKD), (x_CP, start_C, first, second, fresh, P) = batches, rows
+    (index_KCB, size_CK, steps_C, key_CKD, memory_C), (x_CP, start_C, first, second, fresh, P) = batches, rows
     (rule, numbers_C5, taken_C, factor_CKG), (s_C, linear), (a_C, towards) = formula, term, pull
     (K, _, B), room, this = index_KCB.shape, allocate_batch_buffers(network, examples), network[1][0]
     grad_P, coming_B = np.empty(P, np.float32), np.empty(B, np.int64)
@@ -130,6 +130,8 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
         moments = first[c, :P] if len(first) else own[0], second[c, :P] if len(second) else own[1]
         before = moments[0] if len(first) else fresh[0], moments[1] if len(second) else fresh[1]
         numbers, factor_KG = numbers_C5[c], factor_CKG[c % len(factor_CKG)]
+        if len(memory_C):
+            this.memory, this.resumes = memory_C[c], 1
         for j in range(0 if steps_C[c] else len(begin)):
             w[j] = 0
         between = aligned_P if 0 < len(begin) <= CACHED else w
@@ -168,6 +170,28 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
                 step_parameter_groups(parameters, state, runs, lr, own_pull, grad_P, factor, t)
                 copy(network[4], w[T:])
                 pull_and_subtract_start(w[T:], a_C[c], own_pull[1][T:], parameters[2][T:])
+
+
+@jit_entry_point
+def forward_clients(network, memory_C, start_C, size_C, keys, after_C, part):
+    """Compute the outputs of some clients, each in a memory of its own that holds its inputs.
+
+    Args:
+        network: see ``train``.
+        memory_C: address of each client's memory.
+        start_C: address of its parameters.
+        size_C: number of its examples.
+        keys: of its dropouts, [C, 1, D], or empty.
+        after_C: address of its running statistics, which are updated.
+        part: see ``train``.
+    """
+    stages, this = network[0], network[1][0]
+    c = claim(address(part))
+    while c < part[1]:
+        this.memory, this.after = memory_C[c], after_C[c]
+        this.keys = address(keys[c]) if len(keys) else 0
+        forward(stages, this, numbers_at(start_C[c], 0), size_C[c])
+        c = claim(address(part))
 
 
 @inner

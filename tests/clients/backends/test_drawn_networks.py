@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._clients.backends.fused_numba import unsupported_reason
+from raysim._clients.backends.fused_programs import unsupported_reason
 from raysim._coordinator.prepare import prepare
 from raysim._tools.bench.pytorch_baseline import ReferenceLoop
 from raysim._tools.bench.workloads import simulation

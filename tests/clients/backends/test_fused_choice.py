@@ -42,7 +42,9 @@ CHOSEN = {
     "a wide chain": ("fused", experiment(perceptron(1000))),
     "a wide chain on large batches": ("inplace", experiment(perceptron(1000), batch=200)),
     "wide layers on large batches": ("loop", experiment(perceptron(1000, nn.GELU()), batch=200)),
-    "no formula": ("loop", experiment(convolutions(8), optimizer=rs.optimizers.Armijo(lr=1.0))),
+    "no formula": ("inplace", experiment(perceptron(1000), optimizer=rs.optimizers.Armijo(lr=1.0))),
+    "gradients alone": ("fused", experiment(convolutions(8), optimizer=rs.optimizers.Armijo(lr=1.0))),
+    "another loss": ("fused", experiment(convolutions(8)).replaced(loss=rs.losses.Focal())),
     "no stage": ("loop", experiment(perceptron(300, nn.Softplus()))),
     "a graph": ("fused", experiment(perceptron(32, nn.PReLU(), random_graph_blocks.residual(32)))),
 }

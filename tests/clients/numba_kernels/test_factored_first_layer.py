@@ -13,7 +13,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim._clients.backends.fused_numba import network_stage_graph
+from raysim._clients.backends.fused_programs import network_stage_graph
 from raysim._clients.hardware import threads
 from raysim._clients.numba_kernels.factored_first_layer import can_factor_first_layer
 from raysim._coordinator.coordinator import Coordinator

@@ -10,7 +10,7 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim import parts
 from raysim._clients.backends import Backend, fused_choice
-from raysim._clients.backends.fused_numba import unsupported_reason
+from raysim._clients.backends.fused_programs import unsupported_reason
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.prepare import prepare
 from tests.clients.numba_kernels.against_torch import assert_equals_torch, seeded  # noqa: F401

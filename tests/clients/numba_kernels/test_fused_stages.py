@@ -9,7 +9,7 @@ from torch import nn
 from torch.nn import functional as F
 
 from raysim._clients.backends import Fused, Loop
-from raysim._clients.backends.fused_numba import unsupported_reason
+from raysim._clients.backends.fused_programs import unsupported_reason
 from raysim._clients.neural_network.functional_call import NetworkFacts, NetworkFunction
 from raysim._clients.neural_network.stacked_minibatch import Batch
 from raysim._clients.neural_network.tracing import supported_functions

@@ -99,9 +99,9 @@ def test_kept_gradients_save_a_pass_and_change_no_bit(trials, monkeypatch):
     stack, calls, write = (
         [FEDGA.replaced({"rule.beta": beta}) for beta in (0.01, 0.1)],
         [],
-        fused_numba._write_gradients,
+        fused_numba.write_gradients,
     )
-    monkeypatch.setattr(fused_numba, "_write_gradients", lambda *given: calls.append(1) or write(*given))
+    monkeypatch.setattr(fused_numba, "write_gradients", lambda *given: calls.append(1) or write(*given))
     run = lambda: as_stack(stack)[1].x_P if trials == 2 else FEDGA.run(None).x_P
     x_P, once = run(), len(calls)
     monkeypatch.setattr("raysim._clients.backends.gradient_cache.MEMORY", 0)
@@ -125,8 +125,8 @@ def test_convolutions_of_equal_clients_save_that_pass_too(monkeypatch):
         rounds=3,
         execution=rs.Execution(form="fused"),
     )
-    calls, write = [], fused_numba._write_gradients
-    monkeypatch.setattr(fused_numba, "_write_gradients", lambda *given: calls.append(1) or write(*given))
+    calls, write = [], fused_numba.write_gradients
+    monkeypatch.setattr(fused_numba, "write_gradients", lambda *given: calls.append(1) or write(*given))
     x_P, once = sim.run(None).x_P, len(calls)
     monkeypatch.setattr(fused_numba.Fused, "unpadded_gradient", lambda *_: None)
     assert torch.equal(sim.run(None).x_P, x_P)
