@@ -10,6 +10,7 @@ import torch
 from torch import Tensor
 from torch.func import vmap
 
+from raysim._clients.backends.stacked_rule_loss import pays_to_stack
 from raysim._clients.batches import Positions
 from raysim._clients.hardware import global_random_generators
 from raysim._clients.hardware.out_of_memory_retry import is_out_of_memory
@@ -22,7 +23,7 @@ from raysim._core.plugin import ConfigError
 
 AT_ONCE = {"cpu": 1 << 8, "cuda": 1 << 12}
 """Examples in one forward pass."""
-IN_STACK = 128
+IN_STACK = {"cpu": 32, "cuda": 128}
 """Examples of each client in one forward pass of a stack, at least. Memory then decides on the number of clients."""
 NO_LABELS = (
     "This rule counts labels. It needs one class for each example, and a logit for each class or one for the labels 0 "
@@ -54,7 +55,7 @@ def sums_over_examples(
     ``key_C`` is on the CPU. It seeds torch's generators for a function that draws from them.
     """
     worker.network.train(False)
-    if worker.device.type != "cpu" and worker.backend.stacks:
+    if worker.backend.stacks and (worker.device.type != "cpu" or pays_to_stack(worker.network, len(x_CP))):
         try:
             with warnings.catch_warnings():
                 warnings.filterwarnings("ignore", ".*performance drop")
@@ -127,7 +128,8 @@ def _sum_vectorised(
         return tuple(map(add_up, rows)) if isinstance(rows, tuple) else add_up(rows)
 
     total = None
-    size = max(IN_STACK, AT_ONCE["cuda"] // clients)
+    kind = worker.device.type
+    size = max(IN_STACK[kind], AT_ONCE[kind] // clients)
     for index_CB, real_CB in zip(*(each.split(size, 1) for each in positions), strict=True):
         x_CB, y_CB = worker.examples.at(index_CB)
         with stackable(network.device, network.autocast, network.target):
