@@ -11,7 +11,6 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim import losses
 from raysim._clients.backend_choice import choose_backend
-from raysim._clients.backends.fused_programs import unsupported_reason
 from raysim._clients.datasets.examples_on_disk import load_training_set
 from raysim._clients.neural_network.linear_chain_training import has_analytic_gradient
 from raysim._coordinator.prepare import prepare
@@ -152,7 +151,9 @@ def sim_of(loss, kind, form="auto", **changes):
 @pytest.mark.slow
 @pytest.mark.parametrize("case", TRAINED)
 def test_all_forms_agree(case):
-    loop, *others = (sim_of(*TRAINED[case], form).run(None) for form in ("loop", "stacked", "inplace"))
+    loop, *others = (
+        sim_of(*TRAINED[case], form).run(None) for form in ("loop", "stacked", "inplace", "fused")
+    )
     for run in others:
         torch.testing.assert_close(run.x_P, loop.x_P, rtol=1e-4, atol=1e-5)
         np.testing.assert_allclose(run.metrics["loss"], loop.metrics["loss"], rtol=1e-4)
@@ -160,14 +161,11 @@ def test_all_forms_agree(case):
 
 
 @pytest.mark.parametrize("case", ["focal", "several"])
-def test_the_fused_form_refuses_other_losses(case):
+def test_a_chain_with_a_closed_form_needs_no_autograd(case):
     ready = prepare(sim_of(*TRAINED[case]))
-    assert "not CrossEntropy or SquaredError" in unsupported_reason(ready.network)
     examples = load_training_set(ready.setup.dataset, ready.shards)
     local = ready.simulation.local
     assert choose_backend(rs.Execution(), ready.network, examples, "cpu", local, 1e15) == "inplace"
-    with pytest.raises(rs.ConfigError, match="'fused' cannot train"):
-        sim_of(*TRAINED[case], "fused").run(None)
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 import torch
 
 from raysim._clients.backends.fused_optimizer_arrays import has_kernel_formula
-from raysim._clients.backends.fused_programs import network_stage_graph
+from raysim._clients.backends.fused_programs import has_kernel_loss, network_stage_graph
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.neural_network.tracing.layer_descriptions import FROZEN, Convolution, LinearStage, Stage
 from raysim._clients.neural_network.tracing.trace_forward import NoStages
@@ -50,6 +50,8 @@ def reason_to_avoid_fused(network: NetworkFunction, local: Local, batch: float) 
         stages = network_stage_graph(network).stages
     except NoStages as error:
         return str(error)
+    if network.chain and not has_kernel_loss(network):
+        return "'inplace' has the gradient of this loss, for which the compiled loops need autograd"
     optimizers = [local.optimizer, *filter(None, (entry.optimizer for entry in local.layers))]
     lr_changes = is_per_step_schedule(local.optimizer.lr) or bool(local.layers)
     part = local.objective or next((o for o in optimizers if not has_kernel_formula(o, lr_changes)), None)

@@ -198,6 +198,6 @@ class WithSums(parts.Rule):
 
 @pytest.mark.parametrize("function", ["moments", "branching"])
 def test_sums_over_examples_and_their_time(monkeypatch, function):
-    monkeypatch.setattr(inference_passes, "IN_STACK", {"cuda": 15})
+    monkeypatch.setattr(inference_passes, "IN_STACK", {"cpu": 15, "cuda": 15})
     monkeypatch.setitem(inference_passes.AT_ONCE, "cuda", 16)
     agree(ragged(True, rule=WithSums(function), devices=rs.Devices(step_seconds=0.1)), "stacked")

@@ -21,7 +21,7 @@ SAID = {
     "'loop', not 'fused': layer '2' (Softplus) calls softplus": experiment(nn.Softplus),
     "'inplace', not 'fused': a round is too short": experiment(nn.ReLU),
     "no formula for Armijo": experiment(nn.GELU, local=rs.Local(rs.optimizers.Armijo(lr=1.0), steps=9)),
-    "the loss is Focal": experiment(nn.GELU, loss=rs.losses.Focal()),
+    "has the gradient of this loss": experiment(nn.ReLU, loss=rs.losses.Focal()),
     "will time the backends loop, stacked": experiment(nn.GELU, execution=rs.Execution(form="fastest")),
     "'fused' can train this network too": experiment(nn.GELU, execution=rs.Execution(form="loop")),
 }
