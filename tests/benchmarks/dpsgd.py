@@ -30,10 +30,10 @@ from raysim._core.local_training_settings import Local
 from raysim._core.placement import Placement
 from raysim._experiment.simulation import Simulation
 from raysim._tools.bench.timing_helpers import RoundTimer, time_call
+from raysim._tools.bench.workloads import cnn, mlp
 from raysim.data import Arrays
 from raysim.data.partitions import IID
 from raysim.optimizers import SGD
-from tests.benchmarks.training_function import perceptron, two_layer_cnn
 
 CLIENTS, EXAMPLES, BATCH, STEPS, ROUNDS, WARM = 4, 1024, 64, 5, 12, 2
 LR, CLIP, SIGMA, DELTA = 0.5, 1.0, 1.0, 1e-5
@@ -60,9 +60,9 @@ def embedding() -> nn.Module:
 
 CASES: dict[str, tuple[Callable[[], nn.Module], tuple[int, ...]]] = {
     "MLP 30-32-10": (tabular_network, (30,)),
-    "MLP 784-64-10": (perceptron, (784,)),
+    "MLP 784-64-10": (mlp(64), (784,)),
     "CNN, strided": (strided_cnn, (1, 28, 28)),
-    "CNN, 5 x 5": (two_layer_cnn, (1, 28, 28)),
+    "CNN, 5 x 5": (cnn, (1, 28, 28)),
     "embedding": (embedding, (32,)),
 }
 """The network, and the shape of an example."""

@@ -3,8 +3,6 @@
 import dataclasses
 import importlib
 import re
-import runpy
-import sys
 
 import pytest
 
@@ -12,6 +10,7 @@ from tests.benchmarks import (
     dpsgd,
     drawn_networks,
     features,
+    own_methods,
     study_speed,
 )
 from tests.data.image_files import write_idx
@@ -25,11 +24,6 @@ def mnist(tmp_path):
     return str(tmp_path)
 
 
-def run_script(name, *arguments, monkeypatch):
-    monkeypatch.setattr(sys, "argv", [name, *arguments])
-    runpy.run_path(str(ROOT / f"tests/benchmarks/{name}.py"), run_name="__main__")
-
-
 def test_the_pages_name_each_script_and_no_other():
     pages = "".join(page.read_text(encoding="utf-8") for page in (ROOT / "docs").rglob("*.md"))
     scripts = {path.stem for path in (ROOT / "tests/benchmarks").glob("[a-z]*")}
@@ -39,7 +33,7 @@ def test_the_pages_name_each_script_and_no_other():
     }
 
 
-@pytest.mark.parametrize("name", ["predictions", "quick_start", "slow_links", "startup", "training_function"])
+@pytest.mark.parametrize("name", ["predictions", "quick_start", "slow_links", "startup"])
 def test_a_script_that_starts_processes_can_be_imported(name):
     assert callable(importlib.import_module(f"tests.benchmarks.{name}").main)
 
@@ -49,6 +43,14 @@ def test_every_feature_has_a_row(mnist, capsys):
     features.main([mnist, "--clients", "4", "--turns", "1"])
     rows = re.findall(r"\| (\S+) \| \w+ \| [\d,]+ µs \| [\d,]+ µs \| ([\d.]+) \|", capsys.readouterr().out)
     assert [name for name, ratio in rows if float(ratio) > 0] == list(features.FEATURES)
+
+
+@pytest.mark.slow
+def test_own_methods_have_the_weights_of_their_loops(mnist, capsys):
+    own_methods.main([mnist, "--clients", "4", "--turns", "1"])
+    gaps = re.findall(r"\| (\de[-+]\d+) \|", capsys.readouterr().out)
+    assert len(gaps) == len(own_methods.METHODS)
+    assert max(map(float, gaps)) < 1e-5
 
 
 def draw_small_workload(seed, unusual, graph):
@@ -74,14 +76,6 @@ def test_dpsgd_agrees_with_opacus(monkeypatch, capsys):
     ).groups()
     assert float(difference) < 1e-6
     assert ours == theirs
-
-
-@pytest.mark.slow
-def test_the_costs_of_rules_are_timed(monkeypatch, capsys):
-    run_script(
-        "rule_costs", "data=Digits", "partition={name: IID, clients: 4}", "cohort=2", monkeypatch=monkeypatch
-    )
-    assert capsys.readouterr().out.count("times FedAvg") == 5
 
 
 @pytest.mark.slow
