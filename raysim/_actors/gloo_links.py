@@ -117,8 +117,8 @@ class NodeLink:
     def _connect(self, size: int, address: str, interface: str) -> None:
         options = torch_internals.GlooOptions()
         place = {"interface": interface} if interface else {"hostname": address}
-        try:
-            options._devices = [distributed.ProcessGroupGloo.create_device(**place)]
+        try:  # a lazy device would have no sockets yet when they are listed below
+            options._devices = [distributed.ProcessGroupGloo.create_device(**place, lazy_init=False)]
         except RuntimeError:
             raise LinkError(f"the node {address} cannot listen on {interface or 'its address'}") from None
         options._timeout = timedelta(seconds=PATIENCE)

@@ -147,6 +147,17 @@ def test_a_break_in_the_middle_of_a_message_fails_its_transfer(ends, monkeypatch
     assert isinstance(coming.exception(20), LinkError) or got.equal(sent)
 
 
+@pytest.mark.parametrize("lazy", ["0", "1"])
+def test_an_abort_reaches_an_end_while_both_wait(ends, monkeypatch, lazy):
+    monkeypatch.setenv("TORCH_GLOO_LAZY_INIT", lazy)
+    head, node = links = ends(2)
+    connect(links)
+    waiting, _ = head.post({}, [1]), node.post({}, [0])
+    time.sleep(0.2)
+    node.abort()
+    assert isinstance(waiting.exception(20), LinkError)
+
+
 def test_an_abort_leaves_other_connections_open(ends):
     aborted, kept = ends(2), ends(2)
     connect(aborted)
