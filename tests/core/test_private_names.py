@@ -1,6 +1,8 @@
 """Each private name of torch and Ray that raysim uses exists, and a version without it gets a message with the cure."""
 
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -19,7 +21,7 @@ TABLES = {"torch": torch_internals, "ray": ray_internals}
 )
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of torch's compiler, as it is imported
 def test_the_name_exists(library, name):
-    assert hasattr(TABLES[library], name)
+    TABLES[library].NAMES.find(name)
 
 
 def test_a_missing_name_is_explained(monkeypatch):
@@ -28,6 +30,42 @@ def test_a_missing_name_is_explained(monkeypatch):
         ImportError, match=r"parametrize._inject_property, which torch \S+ does not.*'torch==2"
     ):
         torch_internals.inject_property(None, "weight")
+
+
+def test_a_missing_class_is_explained_when_it_is_used(monkeypatch):
+    monkeypatch.delattr(torch.nn.modules.conv, "_ConvNd")
+
+    class Derived(torch_internals.ConvNd):
+        pass
+
+    for use in (Derived, lambda: isinstance(1, (str, torch_internals.ConvNd))):
+        with pytest.raises(ImportError, match="_ConvNd, which torch"):
+            use()
+
+
+WITHOUT_NAMES = """
+import sys
+from raysim._core.machine import torch_internals
+
+for name in torch_internals.NAMES.paths.keys() - sys.argv[1:]:
+    torch_internals.NAMES.paths[name] = "torch:gone"
+
+from torch import nn
+from tests.support import convolutional, plain
+
+plain.assert_as_in_torch(lambda: nn.Linear(6, 3))
+sim = convolutional.experiment("group norm", "equal").replaced({"execution.form": "stacked"})
+convolutional.assert_trains_as_pytorch(sim.run(None), convolutional.plain_fedavg(sim))
+"""
+
+
+@pytest.mark.slow
+def test_runs_do_without_the_names_that_they_do_not_need():
+    needed = ["Norm", "BatchNorm", "InstanceNorm", "count_modes", "mode_at"]
+    done = subprocess.run(
+        [sys.executable, "-c", WITHOUT_NAMES, *needed], cwd=ROOT, capture_output=True, text=True, timeout=200
+    )
+    assert done.returncode == 0, done.stderr
 
 
 def test_a_missing_field_of_tune_is_explained(monkeypatch):

@@ -9,6 +9,17 @@ from importlib.metadata import version
 from typing import Any
 
 
+class _MissingName(type):
+    """Stands for a function or class that is gone. It may be imported and subclassed, and raises when it is used."""
+
+    message: str
+
+    def __call__(cls, *args: Any, **named: Any) -> Any:
+        raise ImportError(cls.message)
+
+    __instancecheck__ = __call__
+
+
 class LazyPrivateImports:
     """The private names of a library that raysim uses.
 
@@ -31,6 +42,13 @@ class LazyPrivateImports:
             return pkgutil.resolve_name(self.paths[name])
         except (ImportError, AttributeError) as error:
             raise self.missing_name_error(self.paths[name]) from error
+
+    def find_or_stand_in(self, name: str) -> Any:
+        """As ``find``, for a function or class. If it is gone, only the code that uses it raises the error."""
+        try:
+            return self.find(name)
+        except ImportError as error:
+            return _MissingName(name, (), {"message": str(error)})
 
     @contextlib.contextmanager
     def replace(self, name: str, value: Any) -> Iterator[None]:

@@ -36,4 +36,4 @@ _PATHS = {
     "wrap_batched": "torch._C._functorch:_add_batch_dim",
 }
 NAMES = LazyPrivateImports("torch", "2.14", _PATHS)
-__getattr__ = NAMES.find
+__getattr__ = NAMES.find_or_stand_in
