@@ -17,6 +17,7 @@ import torch
 from torch import Tensor
 
 from raysim._clients.client_blocks import RoundPlan
+from raysim._clients.hardware import gpu_memory
 from raysim._clients.hardware.global_random_generators import restore_generators_on_exit
 from raysim._clients.hardware.hardware_fingerprint import kernels
 from raysim._clients.hardware.out_of_memory_retry import AdaptiveBatcher
@@ -28,13 +29,15 @@ from raysim._core.optimizer_interface import Optimizer
 from raysim._core.plugin import ConfigError
 
 STEPS = 2
-"""Local steps of a brief timing."""
+"""Local steps of the largest client in a brief timing. The others take fewer, in proportion."""
 REPEATS = 2
 """Timings after the warm-up in a brief timing. The shortest counts, since other work can only slow one down."""
 LOOPED = 4
 """Clients on which a brief timing tries a loop, whose time grows in proportion."""
 MOST_ROWS = 256
 """Rows up to which a timing repeats clients for the trials of a sweep."""
+UNCROWDED = 0.9
+"""Share of a worker's GPU memory that others must leave free, before and after a timing, for it to be remembered."""
 
 
 class TimingRequest(NamedTuple):
@@ -84,11 +87,12 @@ def time_choices(worker: ClientWorker, request: TimingRequest) -> Timings:
                 return remembered
             if not request.may_time:
                 return Timings({})
+            was_crowded = _is_gpu_crowded(worker)
             found = Timings({choice: _time_choice(worker, choice, request) for choice in request.choices})
     finally:
         worker.release()
         worker.set_backend(before)
-    if file and found.fastest:
+    if file and found.fastest and not (was_crowded or _is_gpu_crowded(worker)):
         with contextlib.suppress(OSError, ConfigError):  # the next run then times them again
             file.parent.mkdir(parents=True, exist_ok=True)
             with staged_file(file) as staged:
@@ -96,19 +100,32 @@ def time_choices(worker: ClientWorker, request: TimingRequest) -> Timings:
     return found
 
 
+def _is_gpu_crowded(worker: ClientWorker) -> bool:
+    """Return whether others hold memory that the worker could use. They may also compute, or leave a stack no room."""
+    worker.release()
+    usable = gpu_memory.usable_bytes(worker.device)
+    return usable is not None and gpu_memory.available_gpu_bytes()[0] + worker.on_device < UNCROWDED * usable
+
+
 def _time_choice(worker: ClientWorker, choice: str, request: TimingRequest) -> float:
     """Return the seconds for all rows of the block after a warm-up, or infinity if the choice fails."""
     plan = request.plan
     clients = len(plan.ids_C)
     trials = min(request.trials, max(1, MOST_ROWS // clients))
-    rows = clients * trials
+    timed, factor = clients * trials, 1.0
     worker.release()
     if not worker.try_backend(choice):
         return math.inf
     if request.is_brief:
         steps_C = plan.steps_C(worker.local, worker.examples.shards.sizes_N[plan.ids_C])
-        plan = replace(plan, tasks=replace(plan.tasks, steps_C=np.minimum(steps_C, STEPS)))
-    timed = min(rows, LOOPED) if request.is_brief and not worker.backend.stacks else rows
+        # A stack takes the steps of its largest client and a loop those of all, so their ratio must stay.
+        exact_C = steps_C * min(1, STEPS / steps_C.max())
+        steps_C = np.rint(exact_C).astype(np.int64)
+        plan = replace(plan, tasks=replace(plan.tasks, steps_C=steps_C))
+        timed = np.count_nonzero(steps_C) * trials
+        if not worker.backend.stacks:
+            timed = min(timed, LOOPED)
+            factor = float(trials * exact_C.sum() / steps_C.repeat(trials)[:timed].sum())
     step = LocalStep(request.optimizer or worker.local.optimizer, 0.0)
     stacks = AdaptiveBatcher(worker.device, worker.release)
     try:
@@ -117,7 +134,7 @@ def _time_choice(worker: ClientWorker, choice: str, request: TimingRequest) -> f
         seconds = [_time_training(worker, stacks, plan, x_P, step, trials, timed) for _ in range(repeats)]
     except Exception:  # if the backend is not the cause, the run reports it
         return math.inf
-    return min(seconds[1:]) * rows / timed
+    return min(seconds[1:]) * factor
 
 
 def _time_training(
@@ -143,11 +160,14 @@ def _time_training(
 
 
 def _find_memory_file(worker: ClientWorker, request: TimingRequest) -> Path | None:
-    """Return the file for this kind of GPU, its libraries, the network and the sizes; None without a home folder."""
+    """Return the file for this GPU and share of it, its libraries, the network and the sizes; None without a home."""
     network = worker.network
     machine = kernels(worker.device.type)
+    steps_C = request.plan.steps_C(worker.local, worker.examples.shards.sizes_N[request.plan.ids_C])
     facts = (
         [machine.get(name) for name in ("gpu", "cuda", "cudnn", "torch")],
+        gpu_memory.usable_bytes(worker.device),
+        round(2 * math.log2(steps_C.max() / steps_C.mean())),
         [type(layer).__qualname__ for layer in network.module.modules()],
         [tuple(p.shape) for p in network.module.parameters()],
         network.P,

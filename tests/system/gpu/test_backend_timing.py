@@ -13,7 +13,7 @@ import raysim as rs
 from raysim._clients import backend_timing
 from raysim._coordinator.preparation import time_backends
 from raysim._coordinator.prepare import prepare
-from tests.support.convolutional import chain, experiment
+from tests.support.convolutional import NETWORKS, chain, experiment
 from tests.system.gpu.both import CUDA
 
 CHOICES = {"loop", "stacked", "loop_channels_last", "stacked_channels_last"}
@@ -77,6 +77,53 @@ def test_a_long_run_takes_what_its_gpu_is_fast_in_and_later_runs_remember(gpu, p
     assert start(simulation.replaced({"local.batch_size": 4}), rounds=2)[0] is None
     gpu.name = "Another GPU"
     assert start(simulation, rounds=2)[0] is None
+
+
+@pytest.mark.parametrize("leaves", [False, True])
+def test_a_timing_beside_another_program_is_not_remembered(gpu, monkeypatch, leaves):
+    def clock():
+        gpu.others = 0 if leaves else gpu.memory // 3
+        return gpu.counts.launches
+
+    gpu.others = gpu.memory // 3 if leaves else 0
+    monkeypatch.setattr(backend_timing, "time", SimpleNamespace(perf_counter=clock))
+    assert start(experiment(wide, "equal", rounds=LONG))[0]
+    assert not list(Path.home().glob(".cache/raysim/backends/*"))
+
+
+def test_another_share_of_the_gpu_is_timed_again():
+    simulation = experiment(wide, "equal", rounds=LONG)
+    start(simulation)
+    torch.cuda.set_per_process_memory_fraction(0.25)
+    try:
+        assert not start(simulation)[0].remembered
+    finally:
+        torch.cuda.set_per_process_memory_fraction(1.0)
+
+
+def test_a_timing_has_the_ratio_of_a_round_however_unequal_the_clients(gpu):
+    x, y = torch.randn(96, 3, 8, 8, generator=torch.Generator().manual_seed(0)), torch.arange(96) % 3
+
+    def launches(simulation, backend):
+        marks = []
+        watch = lambda event: isinstance(event, rs.events.RoundDone) and marks.append(gpu.counts.launches)
+        simulation.replaced({"placement.gpu_backend": backend}, rounds=4).run(None, on_event=watch)
+        return marks[2] - marks[1]
+
+    for sizes in ([16] * 6, [48, 24, 8, 8, 4, 4]):
+        simulation = rs.Simulation(
+            data=(x, y, x[:4], y[:4]),
+            partition=rs.partitions.Explicit([part.tolist() for part in torch.arange(96).split(sizes)]),
+            model=NETWORKS["group norm"],
+            local=rs.Local(rs.optimizers.SGD(0.01), epochs=1, batch_size=2),
+            rounds=LONG,
+            evaluate_every=LONG,
+            placement=CUDA,
+        )
+        timed, _ = start(simulation)
+        in_round = launches(simulation, "loop") / launches(simulation, "stacked")
+        assert not timed.remembered
+        assert timed.seconds["loop"] / timed.seconds["stacked"] == pytest.approx(in_round, rel=0.25)
 
 
 def test_damaged_memory_is_timed_again():
