@@ -56,15 +56,18 @@ class CifarLoop:
     Args:
         simulation: the experiment.
         device: where to train.
+        channels_last: convolve in that memory format.
     """
 
-    def __init__(self, simulation: Simulation, device: str) -> None:
+    def __init__(self, simulation: Simulation, device: str, channels_last: bool = False) -> None:
         self._simulation = simulation
         dataset, self._shards = simulation.load()
         self._x = torch.from_numpy(np.array(dataset.x_train)).to(device)
         self._y = torch.from_numpy(np.array(dataset.y_train)).to(device)
         self._side = torch.arange(self._x.shape[-1], device=device)
         self.model = simulation.initial_model().to(device).train()
+        if channels_last:
+            self.model.to(memory_format=torch.channels_last)  # pyright: ignore[reportCallIssue]
         self._state = [t for t in self.model.state_dict().values() if t.is_floating_point()]
         own = simulation.local.optimizer
         assert isinstance(own, SGD)

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Literal
 
+import numpy as np
 import torch
 
 from raysim._actors.cluster import placement_groups
+from raysim._clients.client_blocks import sample_cohort_ids
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.run_driver import drive_run
 from raysim._core.machine.usable_cores import cores
@@ -18,13 +21,25 @@ from raysim._report.events import STOP, Event, Ready, RoundDone
 from raysim._tools.bench.cifar_baseline import CifarLoop, cifar_experiment
 from raysim._tools.bench.timing_helpers import Row, Stopwatch
 from raysim.models import ResNet
+from raysim.selection import Selection
+from raysim.selection.pool import Pool
 
 CUDA = torch.cuda.is_available()
 DEVICE = "cuda" if CUDA else "cpu"
-WARM, ROUNDS = 2, 3
-"""Rounds before the measurement, and in it."""
+ROUNDS = 3
+"""Rounds that are timed. Their cohorts train once before, since torch builds a plan for each new size of a batch."""
 LEARNING_RATES = [0.1 / 2**i for i in range(8)]
 RIVAL = "loop by hand"
+
+
+@dataclass(frozen=True)
+class _FirstCohortsAgain(Selection):
+    """Repeats the cohorts of the first ``ROUNDS`` rounds."""
+
+    seed: int
+
+    def choose(self, pool: Pool) -> np.ndarray:
+        return sample_cohort_ids(self.seed, pool.round % ROUNDS, pool.total, pool.size)
 
 
 def wait() -> None:
@@ -48,15 +63,18 @@ def make_experiment(norm: Literal["group", "batch"]) -> Simulation:
     return cifar_experiment(ResNet(8, norm, groups=2 if norm == "group" else 32), clients=4, batch=2, side=8)
 
 
-def measure_by_hand(sim: Simulation, first: int = WARM) -> Row:
-    """Measure the rival in the rounds from ``first`` on, after a warm-up."""
-    loop = CifarLoop(sim, DEVICE)
-    for round in range(WARM):
-        loop.run_round(round)
-    stopwatch = Stopwatch()
-    for round in range(first, first + ROUNDS):
-        loop.run_round(round)  # which ends by waiting for its loss
-    return {"updates_per_s": ROUNDS * _cohort(sim) / stopwatch.seconds()}
+def measure_by_hand(sim: Simulation) -> Row:
+    """Measure the rival in the faster memory format, since raysim chooses one too."""
+    seconds = {}
+    for channels_last in (False, True):
+        loop = CifarLoop(sim, DEVICE, channels_last)
+        for _ in range(2):  # the second time counts
+            stopwatch = Stopwatch()
+            for round in range(ROUNDS):
+                loop.run_round(round)  # which ends by waiting for its loss
+            seconds["channels last" * channels_last] = stopwatch.seconds()
+    best = min(seconds, key=seconds.__getitem__)
+    return {"updates_per_s": ROUNDS * _cohort(sim) / seconds[best], "result": best}
 
 
 def measure_run(sim: Simulation, backend: str = "auto", actors: int = 0) -> Row:
@@ -71,13 +89,15 @@ def measure_run(sim: Simulation, backend: str = "auto", actors: int = 0) -> Row:
         elif isinstance(event, RoundDone):
             wait()
             marks.append(stopwatch.seconds())
-        return STOP if len(marks) >= WARM + ROUNDS else None
+        return STOP if len(marks) >= 2 * ROUNDS else None
 
-    sim = sim.replaced({"execution.form": backend}, placement=share_gpu(actors))
+    sim = sim.replaced(
+        {"execution.form": backend}, placement=share_gpu(actors), selection=_FirstCohortsAgain(sim.seed)
+    )
     if actors:
         placement_groups.connect(sim.placement)
     drive_run(sim, log=EventLog(watch))
-    return {"updates_per_s": ROUNDS * _cohort(sim) / (marks[WARM + ROUNDS - 1] - marks[WARM - 1]), **found}
+    return {"updates_per_s": ROUNDS * _cohort(sim) / (marks[2 * ROUNDS - 1] - marks[ROUNDS - 1]), **found}
 
 
 def measure_sweep(sim: Simulation, backend: Literal["loop", "stacked"]) -> Row:
@@ -103,12 +123,12 @@ def _cohort(sim: Simulation) -> int:
 def list_measurements(part: str) -> dict[str, Callable[[], Row]]:
     """Return the measurements of a part by name."""
     sim = make_experiment("batch" if part == "cifar-batch" else "group")
+    rival = {RIVAL: lambda: measure_by_hand(sim)}
     if part == "cifar-sweep":
         sweeps = {
             f"raysim, {name}": functools.partial(measure_sweep, sim, name) for name in ("loop", "stacked")
         }
-        return {RIVAL: lambda: measure_by_hand(sim, first=0), **sweeps}
-    rival = {RIVAL: lambda: measure_by_hand(sim)}
+        return rival | sweeps
     if part == "cifar-actors":
         return rival | {"raysim, 4 actors": lambda: measure_run(sim, actors=4)}
     runs = {f"raysim, {name}": functools.partial(measure_run, sim, name) for name in ("loop", "stacked")}
