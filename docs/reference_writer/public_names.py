@@ -105,7 +105,7 @@ MEMBERS: dict[object, str] = {
     parts.Schedule: "by_step value",
     parts.Scores: "logits outputs",
     parts.Selection: "remembers may_choose_nobody choose fit",
-    parts.Sender: "key_C key memory within hostile",
+    parts.Sender: "key_C x_P key memory within hostile",
     parts.Server: "finite at step averaging parts of",
     parts.ServerModel: "module head scores classifies train forward outputs row",
     parts.ServerTrainingContext: "server_computes public key server_model",

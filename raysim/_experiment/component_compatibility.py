@@ -19,7 +19,7 @@ from raysim._core.user_training_components import OwnOptimizer
 from raysim._core.warning_categories import SwitchedOffWarning, TrainingWarning, UnusedFieldWarning
 from raysim._exchange.channel.at_server.shared_factors import has_shared_factors
 from raysim._exchange.channel.at_server.uplink import check_order
-from raysim._exchange.channel.transform_base_classes import Compressor
+from raysim._exchange.channel.transform_base_classes import Compressor, check_watches
 from raysim._exchange.clock.device_checks import check_devices_and_waiting
 from raysim._exchange.experiment_protocol import Experiment
 from raysim._exchange.rule import Rule, has_custom_predict
@@ -134,6 +134,7 @@ def _check_uplink_and_downlink(simulation: Experiment, clients: int) -> None:
         _check_hierarchical_rule(simulation)
     check_order(simulation.uplink)
     for transform in simulation.uplink:
+        check_watches(transform)
         transform.fit(rule, clients)
 
 

@@ -15,7 +15,7 @@ from raysim._core.plugin import ConfigError
 from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.message_bit_packing import FLOAT, Code, Field
 from raysim._exchange.channel.parameter_shapes import NamedShapes
-from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.sender_state import MODEL, Sender
 from raysim._exchange.channel.sign_abstention import innermost_compressor
 from raysim._exchange.channel.transform_base_classes import Compressor, SideBySide, for_sums
 from raysim.compressors.layers import layer_widths
@@ -39,7 +39,10 @@ class _LayerGroup(NamedTuple):
             rows_CP[:, part] = layer_Cn
 
     def senders(self, sender: Sender) -> Sender:
-        return sender.within(self.name, self.shapes)
+        own = sender.within(self.name, self.shapes)
+        if MODEL in sender.known:
+            own.known = {**sender.known, MODEL: self.take_columns(sender.x_P[None])[0]}
+        return own
 
 
 @dataclass(frozen=True)

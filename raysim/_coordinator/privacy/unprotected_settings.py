@@ -11,6 +11,7 @@ from raysim._clients.hardware.global_random_generators import contains_user_code
 from raysim._clients.optimizer_formulas import has_variable_pass_count
 from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.privacy_read_tracking import EPSILON, EXAMPLE_EPSILON
+from raysim._exchange.channel.sender_state import MODEL
 from raysim._exchange.channel.sign_abstention import with_default_abstention
 from raysim._exchange.channel.transform_base_classes import Compressor, Transform
 from raysim._experiment.simulation import load_unpartitioned_data
@@ -148,7 +149,7 @@ def _leaks_in_uplink(simulation: Simulation) -> Iterator[str]:
     before, mechanism = find_privacy_mechanism(simulation)
     assert mechanism is not None
     for transform in simulation.uplink:
-        if transform.watches:
+        if set(transform.watches) - {MODEL}:
             yield (
                 f"under {type(transform).__name__}, Byzantine clients pass on what honest ones are about to send. Use "
                 "an attack that observes no other client"

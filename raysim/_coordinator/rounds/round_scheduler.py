@@ -296,6 +296,7 @@ class RoundScheduler:
             **options,
         )
         clients.model = prepared.setup.module, prepared.network, prepared.layout
+        clients.begin_from(server)
         clients.dataset = prepared.setup.dataset
         clients.share_examples = prepared.shards.sharing is not None
         clients.initial_models = functools.partial(initial_models, prepared)

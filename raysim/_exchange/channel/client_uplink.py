@@ -18,7 +18,7 @@ from raysim._exchange.channel.message_bit_packing import FLOAT
 from raysim._exchange.channel.parameter_shapes import NamedShapes
 from raysim._exchange.channel.requests_and_replies import Exchange, name_of, result_as_tuple
 from raysim._exchange.channel.round_ledger import OF_STAGE
-from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.sender_state import MODEL, Sender
 from raysim._exchange.channel.sparse_mean import OverSenders
 from raysim._exchange.channel.transform_base_classes import Transform
 
@@ -68,7 +68,7 @@ def _several_sent(
     """As ``_parameters_sent``, for a part [C, ..., P]: each of a client's rows is a message."""
     sent, total = [], 0.0
     for e, rows_CP in enumerate(part.flatten(1, -2).unbind(1)):
-        of_row = lambda name, v, e=e: v.flatten(0, -2)[e] if name.startswith(f"{p}.") else v
+        of_row = lambda name, v, e=e: v.flatten(0, part.dim() - 3)[e] if name.startswith(f"{p}.") else v
         mine = [{n.removeprefix(f"{p}."): of_row(n, v) for n, v in told.items()} for told in known]
         copy_CP = rows_CP.clone(memory_format=torch.contiguous_format)
         sent_CP, bits = _parameters_sent(cohort, exchange, f"{p}:{e}", copy_CP, mine)
@@ -98,6 +98,8 @@ def _transform_part(
     message = f"uplink.{exchange.name}.{p}"
     for i, stage in enumerate(exchange.uplink):
         mine = {name.removeprefix(f"{p}."): v for name, v in known[i].items()}
+        if MODEL in stage.transform.watches and MODEL in mine:  # it may be the server's own tensor
+            mine[MODEL] = mine[MODEL].clone()
         repeat = 0 if "exchange" in mine else exchange.repeat  # GaussianMechanism counts for itself
         sender = Sender.of(cohort, f"{message}.{i}", mine, repeat)
         sender.report = functools.partial(_report, cohort, i)

@@ -75,6 +75,7 @@ from raysim._exchange.channel.requests_and_replies import (
     ROWS_LIMIT,
     Exchange,
     Partial,
+    Reduce,
     WorkerGroup,
     accepts_client_weights,
     require_rows_fit_memory,
@@ -303,7 +304,7 @@ class Clients(RoundLedger):
         if counted and self._channel.own_rule:
             self._downlink.count_enclosed(enclosed_tensors(exchange, self._P))
         summed = name if exchange.reduce != "rows" and exchange.group_N is None else None
-        watch = functools.partial(self._probe_honest_means, exchange, shared)
+        watch = functools.partial(self._probe_honest_rows, exchange, shared)
         uplink = self._uplink.announce(compressor, self._downlink, watch, summed) if sends else ()
         unchanged = not uplink or (compressor is None and self._uplink.idle)
         record = None
@@ -326,13 +327,18 @@ class Clients(RoundLedger):
             sums=exchange.reduce in ("mean", "sum") and unchanged and can_sum,
         )
 
-    def _probe_honest_means(
-        self, exchange: Exchange, shared: tuple[Any, ...], weight_C: np.ndarray, squares: float
+    def _probe_honest_rows(
+        self,
+        exchange: Exchange,
+        shared: tuple[Any, ...],
+        weight_C: np.ndarray,
+        squares: float,
+        reduce: Reduce,
     ) -> tuple[Tensor, ...]:
-        """Return weighted means of the rows that clients are about to send, and of their squares; count no bits."""
+        """Return the rows that clients are about to send and their squares, or weighted means; count no bits."""
         plan = replace(exchange.plan, weight_C=weight_C.astype(np.float64))
         values = (exchange.function, squares, *shared)
-        request = Exchange(honest_rows, values, plan, "mean", measure=True, number=self._exchanges)
+        request = Exchange(honest_rows, values, plan, reduce, measure=True, number=self._exchanges)
         return run_uncounted_exchange(self.worker_group, request).parts
 
     # ---- what rules read and call ----------------------------------------------------------------------------
@@ -856,6 +862,10 @@ class Clients(RoundLedger):
         """Remember what clients received and sent before the round was skipped, for the next difference and for ε."""
         self._downlink.copies = message._downlink.copies
         self._uplink.follow(message._uplink)
+
+    def begin_from(self, server: Server) -> None:
+        """Note the server before the round, whose model transforms may watch."""
+        self._uplink.server = server
 
     def hold(self, earlier: Clients) -> None:
         """Do not send again what these clients received as candidates of this round."""

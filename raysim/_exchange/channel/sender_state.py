@@ -13,6 +13,7 @@ from torch import Tensor
 
 from raysim._clients.cohort import Cohort
 from raysim._core import streams
+from raysim._core.plugin import ConfigError
 from raysim._core.values_by_client_name import ClientList
 from raysim._exchange.channel.parameter_shapes import NamedShapes
 
@@ -26,6 +27,9 @@ def _reject_integer_count(value: Any) -> Any:
 Share = Annotated[float, BeforeValidator(_reject_integer_count), Field(ge=0, le=1)]
 Hostile = Union[Share, ClientList]  # noqa: UP007
 """The attackers: a fraction of all clients, drawn once, or a list of client numbers or names."""
+
+MODEL = "model"
+"""The word in ``Transform.watches`` and ``Sender.known`` for the global model."""
 
 
 class Sender:
@@ -65,6 +69,16 @@ class Sender:
     def key_C(self) -> Tensor:
         """The random keys. They are only made if needed, since this takes a few dozen small operations."""
         return self._key() if callable(self._key) else self._key
+
+    @property
+    def x_P(self) -> Tensor:
+        """The global model as the senders received it, in the columns of their rows; see ``Transform.watches``."""
+        if MODEL not in self.known or len(self.known[MODEL]) != sum(shape.numel() for shape in self.shapes):
+            raise ConfigError(
+                'Sender.x_P is the global model for a transform whose class has watches = ("model",), on rows that '
+                "clients send to the server. Declare that, and put it into Simulation.uplink, outside TileTopK."
+            )
+        return self.known[MODEL]
 
     def key(self, purpose: str) -> Tensor:
         """A random key for each sender, [C], for one purpose of this message."""

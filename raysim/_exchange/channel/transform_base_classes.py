@@ -19,10 +19,12 @@ from raysim._core.plugin import ConfigError, MissingMethod, Plugin
 from raysim._core.traits import get_component_trait
 from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.channel.message_bit_packing import Code, bits_of
-from raysim._exchange.channel.sender_state import Sender
+from raysim._exchange.channel.sender_state import MODEL, Sender
 from raysim._exchange.channel.transform_server_context import ServerContext
 
 ALL_ROUNDS = range(1 << 62)
+OF_HONEST = ("mean", "std", "row", "rows", "count")
+"""What an attack can watch of honest clients."""
 
 
 class Transform(Plugin):
@@ -33,9 +35,11 @@ class Transform(Plugin):
     adds_privacy_noise: ClassVar[bool] = False
     """True if its random numbers protect the clients, so that they must be secret unless a seed is given."""
     watches: ClassVar[tuple[str, ...]] = ()
-    """Statistics of the rows that honest clients are about to send: "mean", "std" or "row" (that of the first client).
+    """What appears in ``Sender.known`` and costs no bits. "model" is the global model, also as ``Sender.x_P``.
 
-    They appear in ``Sender.known``, with "count": the number of honest clients and of all clients in the cohort.
+    An attack can watch what honest clients are about to send: "rows" (all, by increasing id), "row" (the first), "mean"
+    and "std". It then also gets "count": the number of honest clients and of all clients in the cohort. Without an
+    honest client, they are those of one row of zeros.
     """
 
     @property
@@ -120,6 +124,12 @@ class Compressor(Transform):
     """True if it leaves no number of a row out, not even by rounding it to zero."""
 
     @property
+    def watches(self) -> tuple[str, ...]:  # pyright: ignore[reportIncompatibleVariableOverride]
+        """What the compressors inside it watch."""
+        parts = self.branches if isinstance(self, SideBySide) else [getattr(self, "compressor", None)]
+        return tuple(word for part in parts if isinstance(part, Compressor) for word in part.watches)
+
+    @property
     def dense(self) -> bool:
         """True if a ring can add messages piece by piece: it quantises, or wraps a ``compressor`` that does."""
         inner = getattr(self, "compressor", None)
@@ -197,7 +207,7 @@ class Attack(Transform):
 
     def fit(self, rule: RuleTraits, clients: int) -> None:
         """Refuse unknown clients, and shares that select no client."""
-        if self.watches and not rule.waits:
+        if set(self.watches) - {MODEL} and not rule.waits:
             warnings.warn(
                 f"With {type(self).__name__} Byzantine clients know what honest ones send. {type(rule).__name__} does "
                 "not wait for its clients, so they only know the updates that arrive together with theirs.",
@@ -242,6 +252,16 @@ class Privacy(Transform):
 def for_sums(compressor: Compressor) -> Compressor | None:
     """Return the compressor that rounds the sum of this one's messages on a ring, if any."""
     return get_component_trait(compressor, "for_sums")()
+
+
+def check_watches(transform: Transform) -> None:
+    """Raise ConfigError if a transform watches something that it cannot."""
+    words = (MODEL, *OF_HONEST) if hasattr(transform, "hostile") else (MODEL,)
+    if not set(transform.watches) <= set(words):
+        raise ConfigError(
+            f"{type(transform).__name__}.watches is {transform.watches!r}. It must be a tuple, such as ('model',), of "
+            f"these words: {', '.join(words)}. Only attacks watch honest clients."
+        )
 
 
 def can_poison_data(transform: Transform) -> bool:

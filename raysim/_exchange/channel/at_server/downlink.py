@@ -84,6 +84,10 @@ class Downlink:
         """The tensors that clients were sent in this round, in order, as the server has them."""
         return [sent for sent, _ in self._received]
 
+    def as_received(self, x_P: Tensor) -> Any:
+        """Return a tensor as the clients received it in this round; None if it was not sent."""
+        return next((got for sent, got in self._received if are_equal_tensors(sent, x_P)), None)
+
     def settle(self, answered: bool) -> None:
         """Warn at the end of the round if messages bypassed the compressor; ``answered`` if clients sent anything."""
         unused = answered and not self._shortened

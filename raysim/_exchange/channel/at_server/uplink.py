@@ -18,7 +18,7 @@ from raysim._core.common.safe_norms import SHORT, UNIT
 from raysim._core.machine.portable_kernels import square_root
 from raysim._core.plugin import ConfigError
 from raysim._core.seeds import secret_seed
-from raysim._core.server_state import ServerState
+from raysim._core.server_state import Server, ServerState
 from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.at_server.downlink import Downlink
 from raysim._exchange.channel.at_server.shared_factors import PriceOfFactors, compress_sum, has_shared_factors
@@ -26,17 +26,22 @@ from raysim._exchange.channel.client_uplink import warn_transforms_skipped
 from raysim._exchange.channel.message_bit_packing import FLOAT
 from raysim._exchange.channel.parameter_shapes import NamedShapes
 from raysim._exchange.channel.privacy_read_tracking import EPSILON, WatchedReports, epsilons_voided_by_report
-from raysim._exchange.channel.requests_and_replies import Partial, UplinkStage
+from raysim._exchange.channel.requests_and_replies import (
+    Partial,
+    Reduce,
+    UplinkStage,
+    require_rows_fit_memory,
+)
 from raysim._exchange.channel.round_ledger import RoundLedger
-from raysim._exchange.channel.sender_state import hostile_ids
+from raysim._exchange.channel.sender_state import MODEL, hostile_ids
 from raysim._exchange.channel.sign_abstention import with_default_abstention
 from raysim._exchange.channel.sparse_mean import OverSenders
-from raysim._exchange.channel.transform_base_classes import Attack, Compressor, Transform
+from raysim._exchange.channel.transform_base_classes import Attack, Compressor, Transform, check_watches
 from raysim._exchange.channel.transform_pipeline import Channel
 from raysim._exchange.channel.transform_server_context import ServerContext
 
-Watch = Callable[[np.ndarray, float], tuple[Tensor, ...]]
-"""(weight_C, squares) -> weighted means of the parts that clients are about to send; see ``honest_rows``."""
+Watch = Callable[[np.ndarray, float, Reduce], tuple[Tensor, ...]]
+"""(weight_C, squares, reduce) -> weighted means or rows of what clients are about to send; see ``honest_rows``."""
 
 
 class Uplink:
@@ -62,6 +67,8 @@ class Uplink:
     ) -> None:
         self.channel, self.ids_C, self.total = channel, plan.ids_C, total
         self._plan = plan
+        self.server: Server | None = None
+        """The server before the round, for transforms that watch its model."""
         self.used = False
         """True once clients have been asked to send something."""
         self._rows, self._numbers, self._equal, self._keeps = 0, 0, True, False
@@ -116,6 +123,7 @@ class Uplink:
         self._summed = summed
         self._over_senders = last if isinstance(last, OverSenders) else None
         if last is not None:
+            check_watches(last)
             check_order((*self.channel.uplink, last))
         for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
             if self._is_inactive_attack(transform):
@@ -129,16 +137,23 @@ class Uplink:
                 continue
             told = transform.told(context)
             downlink.count_bits_to_cohort(FLOAT * sum(value.numel() for value in told.values()))
-            stages.append(
-                UplinkStage(
-                    with_default_abstention(transform),
-                    told | self._honest_update_statistics(transform, watched),
+            known = told | self._watched_values(transform, downlink, watched)
+            stages.append(UplinkStage(with_default_abstention(transform), known))
+        if last is not None:
+            stages.append(UplinkStage(last, self._watched_values(last, downlink, watched)))
+        return tuple(stages)
+
+    def _watched_values(self, transform: Transform, downlink: Downlink, watched: Watch) -> dict[str, Tensor]:
+        """Return the values that ``Transform.watches`` names."""
+        model = {}
+        if MODEL in transform.watches:
+            model[MODEL] = self.server and downlink.as_received(self.server.x_P)
+            if model[MODEL] is None:
+                raise ConfigError(
+                    f"{type(transform).__name__} watches the global model, but this rule has not sent server.x_P to "
+                    "all clients before they answer. Use a rule that does, such as Averaging."
                 )
-            )
-        return (
-            *stages,
-            *([] if last is None else [UplinkStage(last, self._honest_update_statistics(last, watched))]),
-        )
+        return model | self._honest_update_statistics(transform, watched)
 
     def _is_inactive_attack(self, transform: Transform) -> bool:
         """Return whether a transform is an attack that is not active in this round."""
@@ -154,11 +169,11 @@ class Uplink:
     def _honest_update_statistics(self, transform: Transform, watched: Watch) -> dict[str, Tensor]:
         """Return the statistics of honest clients' rows that an attack observes; zeros if no client is honest.
 
-        The keys are "N.mean", "N.std" and "N.row" for output number N of the client function.
+        The keys are "N.mean", "N.std", "N.row" and "N.rows" for output number N of the client function.
 
         "count" holds the number of honest clients in the cohort, and of all clients in it.
         """
-        if not transform.watches:
+        if not set(transform.watches) - {MODEL}:
             return {}
         hostile = hostile_ids(transform.hostile, self.total, self.channel.seed)  # type: ignore[attr-defined]
         honest_C = ~np.isin(self.ids_C, hostile)
@@ -167,7 +182,7 @@ class Uplink:
         seen = {"count": torch.tensor([int(honest_C.sum()), len(honest_C)])}
         if {"mean", "std"} & set(transform.watches):
             squares, weight_C = float("std" in transform.watches), honest_C / max(1, honest_C.sum())
-            parts = watched(weight_C, squares)
+            parts = watched(weight_C, squares, "mean")
             half = len(parts) // 2 if squares else len(parts)
             for p, mean in enumerate(parts[:half]):
                 seen[f"{p}.mean"] = mean
@@ -175,12 +190,17 @@ class Uplink:
                     square, most = parts[half + p], float(parts[half + p].max())
                     factor = UNIT if most < SHORT**2 else 1 / UNIT if most == np.inf else 1.0
                     if factor != 1:  # the squares vanished or overflowed
-                        square = watched(weight_C, factor)[half + p]
+                        square = watched(weight_C, factor, "mean")[half + p]
                     seen[f"{p}.std"] = square_root((square - (mean * factor).square()).clamp_(min=0)) / factor
         if "row" in transform.watches:
             first = np.where(honest_C, self.ids_C, np.iinfo(np.int64).max).argmin()
-            parts = watched((np.arange(len(honest_C)) == first) & honest_C, False)
+            parts = watched((np.arange(len(honest_C)) == first) & honest_C, 0, "mean")
             seen |= {f"{p}.row": row for p, row in enumerate(parts)}
+        if "rows" in transform.watches:
+            require_rows_fit_memory(len(honest_C), self.channel.P)
+            by_id = np.lexsort((self.ids_C, ~honest_C))[: max(1, honest_C.sum())]
+            parts = watched(honest_C, 0, "rows")
+            seen |= {f"{p}.rows": rows[by_id].movedim(0, -2).contiguous() for p, rows in enumerate(parts)}
         return seen
 
     def count(self, reply: Partial, sends: bool) -> None:
