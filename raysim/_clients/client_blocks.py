@@ -30,6 +30,8 @@ from raysim._core.seeds import secret_seed
 
 SIMILAR_WORK = 1.25
 """Clients whose work differs by less than this factor may be swapped between shares."""
+NEXT_DRAW = 1 << 49
+"""Added to the round for each earlier draw of a client in it, for keys that no other round has."""
 
 
 class IndexVectors(Sequence[np.ndarray]):
@@ -128,23 +130,29 @@ class PerClientOverrides:
         round_C: the round whose random draws each client uses; None for the plan's.
         start_C: index of the row of a ``Table`` that each client receives; None if the table has the indices.
         version_C: the round in which each client began, which decides its learning rate; None for the plan's.
+        draw_C: how often each client was drawn before in this round; None if no client of the cohort is drawn twice.
     """
 
     steps_C: np.ndarray | None = None
     round_C: np.ndarray | None = None
     start_C: np.ndarray | None = None
     version_C: np.ndarray | None = None
+    draw_C: np.ndarray | None = None
 
     def of(self, chosen: np.ndarray | slice) -> PerClientOverrides:
         """Return the overrides of the chosen clients."""
         if self is ALIKE:
             return self
-        arrays = (self.steps_C, self.round_C, self.start_C, self.version_C)
+        arrays = (self.steps_C, self.round_C, self.start_C, self.version_C, self.draw_C)
         return PerClientOverrides(*(None if array is None else array[chosen] for array in arrays))
 
     def rounds(self, round: int, clients: int) -> np.ndarray:
         """Return the round whose random draws each client uses, [C]; ``round`` unless ``round_C`` overrides it."""
         return np.full(clients, round) if self.round_C is None else self.round_C
+
+    def key_rounds(self, round: int, clients: int) -> np.ndarray:
+        """As ``rounds``, for random keys: each draw of a client has its own."""
+        return self.rounds(round, clients) + (0 if self.draw_C is None else NEXT_DRAW * self.draw_C)
 
 
 ALIKE = PerClientOverrides()

@@ -21,7 +21,7 @@ from torch import Tensor, nn
 from raysim._clients.backends import BACKENDS, Backend, Own, Plain, backend_of
 from raysim._clients.backends.gradient_check import can_stack, can_use_channels_last
 from raysim._clients.batches import Batches
-from raysim._clients.client_blocks import PerClientOverrides, RoundPlan, Shards
+from raysim._clients.client_blocks import ALIKE, PerClientOverrides, RoundPlan, Shards
 from raysim._clients.client_kinds import SERVER, Kinds
 from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, EvaluationSets
 from raysim._clients.datasets.examples_on_disk import load_training_set
@@ -440,7 +440,7 @@ class ClientWorker:
         self, round: int, ids_C: np.ndarray, tasks: PerClientOverrides, *purpose: str
     ) -> Tensor:
         """Return the random keys of ``keys`` on the CPU, [C]."""
-        round_C = round if tasks.round_C is None else torch.from_numpy(tasks.round_C)
+        round_C = round if tasks is ALIKE else torch.from_numpy(tasks.key_rounds(round, len(ids_C)))
         return streams.key(
             secret_seed(self.seed, "clients"), round_C, "client", torch.from_numpy(ids_C), *purpose
         )

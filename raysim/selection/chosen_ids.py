@@ -53,11 +53,11 @@ def parse_selected_cohort(
         who: the selection's name, for messages.
 
     Raises:
-        ConfigError: these are not available clients, each once, with weights above 0.
+        ConfigError: these are not available clients, with weights above 0.
     """
     what = f"In round {reach.round} the selection {who} returned"
     ids_C = resolve_client_ids(returned, roll, what)
-    require_available(ids_C, reach, what)
+    require_available(ids_C if isinstance(returned, Mapping) else np.unique(ids_C), reach, what)
     order = np.argsort(ids_C)
     if not isinstance(returned, Mapping):
         return ids_C[order], None
@@ -124,10 +124,7 @@ def require_available(ids_C: np.ndarray, reach: Reach, what: str) -> None:
     ordered_C = np.sort(ids_C)
     twice = ordered_C[1:][ordered_C[1:] == ordered_C[:-1]]
     if len(twice):
-        raise ConfigError(
-            f"{what} client {twice[0]} more than once. A client takes part once in a round; to count it more, return a "
-            "dictionary of weights."
-        )
+        raise ConfigError(f"{what} client {twice[0]} more than once. Name each client once.")
     away = ids_C[~reach.has(ids_C)]
     if len(away):
         spent = reach.eligible_N is not None and not reach.eligible_N[away[0]]

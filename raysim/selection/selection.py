@@ -30,10 +30,11 @@ class Selection(Plugin):
     """An empty cohort is part of the method, and needs no warning. Subclasses do not inherit this."""
 
     def choose(self, pool: Pool) -> Iterable[int] | Iterable[str]:
-        """Return available clients, each once, in any order. There may be more or fewer than ``pool.size``.
+        """Return available clients in any order. There may be more or fewer than ``pool.size``.
 
         They are numbers or names in a list, set, array or tensor, or a mask [N]. A dictionary gives each of them a
         weight, which takes the place of its number of examples in this round's means. With none the round is skipped.
+        A client that is listed twice trains twice, on other batches, and counts as two in means and bits.
 
         Args:
             pool: the clients, and what the server knows of them.

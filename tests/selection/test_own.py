@@ -52,7 +52,7 @@ def test_clients_by_name():
 @pytest.mark.parametrize(
     ("value", "words"),
     [
-        ([1, 2, 1], "client 1 more than once"),
+        ({torch.tensor(1): 1, torch.tensor(1): 2}, "client 1 more than once"),
         ([1.0, 2.0], "whole numbers"),
         (None, "returned None"),
         (3, "returned 3. Clients are a list"),

@@ -11,7 +11,7 @@ from torch import Tensor
 from raysim._clients.backends.backend import Backend
 from raysim._clients.backends.local_step import apply_post_step_updates, compute_step_gradient
 from raysim._clients.batches import Batches
-from raysim._clients.client_blocks import ALIKE
+from raysim._clients.client_blocks import PerClientOverrides
 from raysim._clients.cohort import Cohort
 from raysim._clients.datasets.epoch_position import advance_step_counters, epoch_shuffle_keys
 from raysim._clients.neural_network.stacked_minibatch import Batch
@@ -93,7 +93,8 @@ def _second_draw(cohort: Cohort) -> Batches:
     worker = cohort.worker
     if worker.local.privacy or not worker.local.shuffle:  # each gradient draws its own batch, or none does
         return first
-    key_C = worker.client_random_keys_on_cpu(cohort.round + SECOND_DRAW, cohort.ids_C, ALIKE)
+    draws = PerClientOverrides(draw_C=cohort.tasks.draw_C)
+    key_C = worker.client_random_keys_on_cpu(cohort.round + SECOND_DRAW, cohort.ids_C, draws)
     sequences = cohort.sequences("" if first.full else "second draw")
     second = Batches(
         worker.local,

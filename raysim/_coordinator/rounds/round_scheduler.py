@@ -30,7 +30,7 @@ from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.channel.at_server.batch_norm_averaging import ServerRunningStatistics
 from raysim._exchange.channel.at_server.means_kept_on_workers import WorkerHeldSums
-from raysim._exchange.channel.clients_api import Clients
+from raysim._exchange.channel.clients_api import DRAWN_TWICE, Clients
 from raysim._exchange.channel.privacy_read_tracking import EPSILON
 from raysim._exchange.channel.requests_and_replies import WorkerGroup
 from raysim._exchange.clock.base_classes import SECOND, NoMoreRounds
@@ -117,7 +117,7 @@ class RoundScheduler:
             selection.choose(pool), self._roll, reach, type(selection).__name__
         )
         ids, weight = self._drop_offline_clients(ids, weight, reach, candidates)
-        plan = self._plan(ids, server.round, uniform=False)
+        plan = self._plan(ids, server.round, uniform=False, draw_C=self._number_repeated_draws(ids))
         plan = replace(plan, expected=self._expected if reach.everyone else 0)
         if weight is not None:
             plan = replace(plan, weight_C=weight[ids.searchsorted(plan.ids_C)])
@@ -145,8 +145,28 @@ class RoundScheduler:
         ):
             expect(functools.partial(prepared.plan, plan.round + 1))
 
-    def _plan(self, ids: np.ndarray, round: int, uniform: bool) -> RoundPlan:
-        plan = self.prepared.plan_round_for_clients(ids, round, self.tasks(ids, round))
+    def _number_repeated_draws(self, ids: np.ndarray) -> np.ndarray | None:
+        """Return how often each of these sorted ids occurs before its place; None if all differ."""
+        draw_C = np.arange(len(ids)) - ids.searchsorted(ids)
+        if not draw_C.any():
+            return None
+        prepared, sim = self.prepared, self.prepared.simulation
+        obstacles = {
+            "the privacy accounting covers one update a round": self._protected or prepared.channel.protects,
+            "Simulation.devices has one time a round for each client": prepared.times,
+            "with the partition Shared both would read the same examples": prepared.shards.is_shared,
+            f"under {type(sim.rule).__name__} each client has one model of its own": sim.rule.personal,
+        }
+        if reason := next((text for text, applies in obstacles.items() if applies), None):
+            raise ConfigError(DRAWN_TWICE.format(reason))
+        return draw_C
+
+    def _plan(
+        self, ids: np.ndarray, round: int, uniform: bool, draw_C: np.ndarray | None = None
+    ) -> RoundPlan:
+        tasks = self.tasks(ids, round)
+        tasks = tasks if draw_C is None else replace(tasks, draw_C=draw_C)
+        plan = self.prepared.plan_round_for_clients(ids, round, tasks)
         plan = weigh_by_tokens(plan, self.prepared)
         return plan if uniform else replace(plan, uniform=False)
 

@@ -72,6 +72,5 @@ def compare_with_step(cohort: Cohort, step_P: Tensor) -> None:
 
 def tasks_of(cohort: Cohort) -> list[Task]:
     """The tasks of a block's clients."""
-    rounds = cohort.tasks.round_C
-    ids = cohort.ids_C.tolist()
-    return list(zip(ids, [cohort.round] * len(ids) if rounds is None else rounds.tolist(), strict=True))
+    round_C = cohort.tasks.key_rounds(cohort.round, len(cohort))
+    return list(zip(cohort.ids_C.tolist(), round_C.tolist(), strict=True))

@@ -286,7 +286,7 @@ def run_exchange_on_worker(worker: ClientWorker, exchange: Exchange) -> Partial:
         )
         if not needs_seed:
             return _run_or_explain(cohort, request)
-        round = plan.round if plan.tasks.round_C is None else int(plan.tasks.round_C[begin])
+        round = int(cohort.tasks.key_rounds(plan.round, len(cohort))[0])
         global_random_generators.seed(worker.seed, round, "block", *cohort.ids_C[:1].tolist(), request.number)
         return _run_or_explain(cohort, for_block())
 
