@@ -12,6 +12,15 @@ from torch import Tensor
 from raysim._clients.rows.client_state_store import ClientRowStore
 from raysim._clients.rows.elementwise import ScatteredRows, combine_elementwise_into, is_worth_numba_kernel
 from raysim._core.machine import mmap_tensor_pool
+from raysim._core.plugin import ConfigError
+
+DRAWN_TWICE = (
+    "Simulation.selection lists a client more than once, so it would train twice. But {}. List each client once, or "
+    "return a dictionary of weights, such as Counter(ids)."
+)
+BOTH_WRITE = (
+    "both would write what it keeps between rounds, such as control variates, layers or a compressor's memory"
+)
 
 
 class ClientState:
@@ -21,9 +30,13 @@ class ClientState:
         store: holds the rows of all clients of the worker.
         ids_C: the clients.
         borrow: return copies and discard changes to them, for measurements.
+        repeats: some client of the round trains twice, so none may keep anything.
     """
 
-    def __init__(self, store: ClientRowStore, ids_C: np.ndarray, borrow: bool = False) -> None:
+    def __init__(
+        self, store: ClientRowStore, ids_C: np.ndarray, borrow: bool = False, repeats: bool = False
+    ) -> None:
+        self._repeats = repeats
         self._store, self._ids_C, self._borrow = store, ids_C, borrow
         self._out: dict[str, tuple[Tensor, Tensor | slice | None]] = {}
         self.clients = len(ids_C)
@@ -37,6 +50,8 @@ class ClientState:
         The fill is one row for all clients, or rows [C, P], and may differ from round to round. Leave it out if all
         clients have the rows already.
         """
+        if self._repeats:
+            raise ConfigError(DRAWN_TWICE.format(BOTH_WRITE))
         if name not in self._out:
             if fill_P is None:
                 self._store.require_slots(self._ids_C, name)
@@ -54,7 +69,7 @@ class ClientState:
     def operand(self, name: str, fill_P: Tensor) -> Tensor | ScatteredRows:
         """As ``rows``, but only for ``combine_elementwise`` to read, which then needs no copy of them."""
         needs_copy = self._borrow or self._before is not None or self._store.device.type != "cpu"
-        if needs_copy or name in self._out or not is_worth_numba_kernel(fill_P):
+        if needs_copy or self._repeats or name in self._out or not is_worth_numba_kernel(fill_P):
             return self.rows(name, fill_P)
         return self._store.locate(self._ids_C, name, fill_P)
 

@@ -147,7 +147,8 @@ class Cohort:
         self.round = plan.round
         self.ids_C = plan.ids_C[begin:end]
         self.weight_C = plan.weight_C[begin:end]
-        self.state = ClientState(worker.rows, self.ids_C, measure) if state is None else state
+        repeats = plan.tasks.draw_C is not None
+        self.state = ClientState(worker.rows, self.ids_C, measure, repeats) if state is None else state
         self.tasks = plan.tasks.of(slice(begin, end))
         self.work = Work()
         self._by_layer = find_per_layer_optimizer(worker.local.optimizer) if worker.local.layers else None

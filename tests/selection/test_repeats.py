@@ -11,7 +11,7 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim import parts
 from tests.support import invariants, plain
-from tests.support.experiments import digits, same, stop_after
+from tests.support.experiments import digits, ran, same, stop_after
 
 X, DRAWN = torch.eye(60), [2, 0, 2, 2]
 SGD = rs.optimizers.SGD(0.3)
@@ -43,10 +43,10 @@ class Keeping(parts.Rule):
         return server.at(server.x_P, rows=clients.rows(parts.local_update, server.x_P))
 
 
-@pytest.mark.parametrize(("form", "block"), [("loop", 1), ("stacked", 3), ("inplace", None), ("own", 2)])
+@pytest.mark.parametrize(("form", "block"), [("loop", 1), ("stacked", 3), ("auto", None), ("own", 2)])
 def test_each_draw_trains_on_its_own_batch(form, block):
     sim = one_hot(form, block, record="clients")
-    rows = sim.replaced(rule=Keeping()).run(None).state["rows"]
+    rows = ran(sim.replaced(rule=Keeping()))[1].server.state["rows"]
     batches = [row[:180].view(3, 60).any(0).nonzero()[:, 0].tolist() for row in rows]
     assert [(len(batch), batch[0] // 15) for batch in batches] == [(4, 0), (4, 2), (4, 2), (4, 2)]
     assert len(set(map(tuple, batches))) == 4
@@ -67,6 +67,7 @@ def test_a_training_function_gets_other_batches_and_random_numbers():
 
     def train(model, loader):
         seen.append((str(next(iter(loader))[0].argmax(1)), torch.rand(()).item()))
+        model.bias.data += 1
 
     one_hot(local=rs.Local(train=train, batch_size=4)).run(None)
     assert [len(set(each)) for each in zip(*seen[-4:], strict=True)] == [4, 4]
@@ -77,7 +78,7 @@ def test_a_client_function_gets_other_random_numbers():
         def round(self, clients, server):
             return server.at(server.x_P, rows=clients.rows(lambda cohort: torch.rand(len(cohort), 1)))
 
-    assert len(one_hot(block=1, rule=Drawing()).run(None).state["rows"].unique()) == 4
+    assert len(ran(one_hot(block=1, rule=Drawing()))[1].server.state["rows"].unique()) == 4
 
 
 @pytest.mark.slow

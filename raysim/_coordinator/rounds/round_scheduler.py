@@ -15,6 +15,7 @@ from typing import Any, TypeVar, cast
 import numpy as np
 
 from raysim._clients.client_blocks import ALIKE, PerClientOverrides, RoundPlan
+from raysim._clients.client_state import BOTH_WRITE, DRAWN_TWICE
 from raysim._coordinator.preparation.initial_models import initial_models
 from raysim._coordinator.prepare import PreparedExperiment
 from raysim._coordinator.privacy.dpsgd_budgets import DpsgdBudgetTracker
@@ -30,7 +31,7 @@ from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.channel.at_server.batch_norm_averaging import ServerRunningStatistics
 from raysim._exchange.channel.at_server.means_kept_on_workers import WorkerHeldSums
-from raysim._exchange.channel.clients_api import DRAWN_TWICE, Clients
+from raysim._exchange.channel.clients_api import Clients
 from raysim._exchange.channel.privacy_read_tracking import EPSILON
 from raysim._exchange.channel.requests_and_replies import WorkerGroup
 from raysim._exchange.clock.base_classes import SECOND, NoMoreRounds
@@ -156,6 +157,7 @@ class RoundScheduler:
             "Simulation.devices has one time a round for each client": prepared.times,
             "with the partition Shared both would read the same examples": prepared.shards.is_shared,
             f"under {type(sim.rule).__name__} each client has one model of its own": sim.rule.personal,
+            BOTH_WRITE: getattr(self.worker_group, "keeps_rows", False),  # before it moves to two actors
         }
         if reason := next((text for text, applies in obstacles.items() if applies), None):
             raise ConfigError(DRAWN_TWICE.format(reason))

@@ -99,11 +99,6 @@ NO_COSINES = (
     f"ends, and here they take more than {ROWS_LIMIT / 1e9:.1f} GB. Use a smaller cohort to record them."
 )
 
-DRAWN_TWICE = (
-    "Simulation.selection lists a client more than once, so it would train twice. But {}. List each client once, or "
-    "return a dictionary of weights, such as Counter(ids)."
-)
-
 
 class Clients(RoundLedger):
     """This round's cohort, as a rule's ``round`` receives it.
@@ -192,13 +187,11 @@ class Clients(RoundLedger):
             A list of one reply, which covers all clients.
         """
         sends = sends and exchange.reduce != "none"
-        self._refuse_state_of_repeats(getattr(self.worker_group, "keeps_rows", False))
         before = self.received
         request = self.asked(exchange, compressor, sends)  # download the values, announce the transforms
         reply = run_uncounted_exchange(
             self.worker_group, request
         )  # workers run their blocks, and their sums are added
-        self._refuse_state_of_repeats(reply.keeps)
         factor_C = reply.reports.pop(WEIGHT_FACTOR, None)
         if factor_C is not None and exchange.by_examples:  # the weights must sum to 1 again
             total = float(exchange.plan.weight_C @ np.nan_to_num(factor_C, nan=1.0)) or 1.0
@@ -232,11 +225,6 @@ class Clients(RoundLedger):
                     exchange.wait,
                 )
         return [reply]
-
-    def _refuse_state_of_repeats(self, keeps: bool) -> None:
-        if keeps and self.plan.tasks.draw_C is not None:
-            kept = "such as control variates, own layers, an optimiser or a compressor's memory"
-            raise ConfigError(DRAWN_TWICE.format(f"both would write what it keeps between rounds, {kept}"))
 
     def _work_for_clock(self, reply: Partial) -> Work:
         """Return the computation that the simulated clock should time, and warn of uncounted work."""
