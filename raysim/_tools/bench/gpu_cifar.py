@@ -28,6 +28,8 @@ CUDA = torch.cuda.is_available()
 DEVICE = "cuda" if CUDA else "cpu"
 ROUNDS = 3
 """Rounds that are timed. Their cohorts train once before, since torch builds a plan for each new size of a batch."""
+WARM = 4
+"""Rounds of a run before those. Audits follow rounds 4 and 8, and are rare in the rest of a long run."""
 LEARNING_RATES = [0.1 / 2**i for i in range(8)]
 RIVAL = "loop by hand"
 
@@ -89,7 +91,7 @@ def measure_run(sim: Simulation, backend: str = "auto", actors: int = 0) -> Row:
         elif isinstance(event, RoundDone):
             wait()
             marks.append(stopwatch.seconds())
-        return STOP if len(marks) >= 2 * ROUNDS else None
+        return STOP if len(marks) >= WARM + ROUNDS else None
 
     sim = sim.replaced(
         {"execution.form": backend}, placement=share_gpu(actors), selection=_FirstCohortsAgain(sim.seed)
@@ -97,7 +99,7 @@ def measure_run(sim: Simulation, backend: str = "auto", actors: int = 0) -> Row:
     if actors:
         placement_groups.connect(sim.placement)
     drive_run(sim, log=EventLog(watch))
-    return {"updates_per_s": ROUNDS * _cohort(sim) / (marks[2 * ROUNDS - 1] - marks[ROUNDS - 1]), **found}
+    return {"updates_per_s": ROUNDS * _cohort(sim) / (marks[WARM + ROUNDS - 1] - marks[WARM - 1]), **found}
 
 
 def measure_sweep(sim: Simulation, backend: Literal["loop", "stacked"]) -> Row:
