@@ -122,7 +122,7 @@ def _time_choice(worker: ClientWorker, choice: str, request: TimingRequest) -> f
         exact_C = steps_C * min(1, STEPS / steps_C.max())
         steps_C = np.rint(exact_C).astype(np.int64)
         plan = replace(plan, tasks=replace(plan.tasks, steps_C=steps_C))
-        timed = np.count_nonzero(steps_C) * trials
+        timed = int(np.count_nonzero(steps_C)) * trials
         if not worker.backend.stacks:
             timed = min(timed, LOOPED)
             factor = float(trials * exact_C.sum() / steps_C.repeat(trials)[:timed].sum())

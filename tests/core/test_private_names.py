@@ -61,7 +61,16 @@ convolutional.assert_trains_as_pytorch(sim.run(None), convolutional.plain_fedavg
 
 @pytest.mark.slow
 def test_runs_do_without_the_names_that_they_do_not_need():
-    needed = ["Norm", "BatchNorm", "InstanceNorm", "DeviceContext", "count_modes", "mode_at", "pop_mode", "push_mode"]
+    needed = [
+        "Norm",
+        "BatchNorm",
+        "InstanceNorm",
+        "DeviceContext",
+        "count_modes",
+        "mode_at",
+        "pop_mode",
+        "push_mode",
+    ]
     done = subprocess.run(
         [sys.executable, "-c", WITHOUT_NAMES, *needed], cwd=ROOT, capture_output=True, text=True, timeout=200
     )

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Literal
 
-import numpy as np
 import torch
 
 from raysim._actors.cluster import placement_groups
@@ -21,8 +19,6 @@ from raysim._report.events import STOP, Event, Ready, RoundDone
 from raysim._tools.bench.cifar_baseline import CifarLoop, cifar_experiment
 from raysim._tools.bench.timing_helpers import Row, Stopwatch
 from raysim.models import ResNet
-from raysim.selection import Selection
-from raysim.selection.pool import Pool
 
 CUDA = torch.cuda.is_available()
 DEVICE = "cuda" if CUDA else "cpu"
@@ -32,16 +28,6 @@ WARM = 4
 """Rounds of a run before those. Audits follow rounds 4 and 8, and are rare in the rest of a long run."""
 LEARNING_RATES = [0.1 / 2**i for i in range(8)]
 RIVAL = "loop by hand"
-
-
-@dataclass(frozen=True)
-class _FirstCohortsAgain(Selection):
-    """Repeats the cohorts of the first ``ROUNDS`` rounds."""
-
-    seed: int
-
-    def choose(self, pool: Pool) -> np.ndarray:
-        return sample_cohort_ids(self.seed, pool.round % ROUNDS, pool.total, pool.size)
 
 
 def wait() -> None:
@@ -93,9 +79,9 @@ def measure_run(sim: Simulation, backend: str = "auto", actors: int = 0) -> Row:
             marks.append(stopwatch.seconds())
         return STOP if len(marks) >= WARM + ROUNDS else None
 
-    sim = sim.replaced(
-        {"execution.form": backend}, placement=share_gpu(actors), selection=_FirstCohortsAgain(sim.seed)
-    )
+    seed = sim.seed
+    again = lambda pool: sample_cohort_ids(seed, pool.round % ROUNDS, pool.total, pool.size)
+    sim = sim.replaced({"execution.form": backend}, placement=share_gpu(actors), selection=again)
     if actors:
         placement_groups.connect(sim.placement)
     drive_run(sim, log=EventLog(watch))
