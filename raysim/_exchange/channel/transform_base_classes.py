@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Iterable, Mapping
-from typing import ClassVar, Literal
+from typing import TYPE_CHECKING, ClassVar, Literal
 
 import torch
 from torch import Tensor
@@ -38,8 +38,8 @@ class Transform(Plugin):
     """What appears in ``Sender.known`` and costs no bits. "model" is the global model, also as ``Sender.x_P``.
 
     An attack can watch what honest clients are about to send: "rows" (all, by increasing id), "row" (the first), "mean"
-    and "std". It then also gets "count": the number of honest clients and of all clients in the cohort. Without an
-    honest client, they are those of one row of zeros.
+    and "std". It then also gets "count": the number of honest clients and of all clients in the cohort. If none
+    is honest, it sees one row of zeros.
     """
 
     @property
@@ -123,11 +123,13 @@ class Compressor(Transform):
     sends_every_number: ClassVar[bool] = False
     """True if it leaves no number of a row out, not even by rounding it to zero."""
 
-    @property
-    def watches(self) -> tuple[str, ...]:  # pyright: ignore[reportIncompatibleVariableOverride]
-        """What the compressors inside it watch."""
-        parts = self.branches if isinstance(self, SideBySide) else [getattr(self, "compressor", None)]
-        return tuple(word for part in parts if isinstance(part, Compressor) for word in part.watches)
+    if not TYPE_CHECKING:  # which would not let a subclass write ``watches = (...)``
+
+        @property
+        def watches(self) -> tuple[str, ...]:
+            """What the compressors inside it watch."""
+            parts = self.branches if isinstance(self, SideBySide) else [getattr(self, "compressor", None)]
+            return tuple(word for part in parts if isinstance(part, Compressor) for word in part.watches)
 
     @property
     def dense(self) -> bool:

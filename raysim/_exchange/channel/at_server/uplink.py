@@ -67,8 +67,7 @@ class Uplink:
     ) -> None:
         self.channel, self.ids_C, self.total = channel, plan.ids_C, total
         self._plan = plan
-        self.server: Server | None = None
-        """The server before the round, for transforms that watch its model."""
+        self.server: Server | None = None  # before the round, for transforms that watch its model
         self.used = False
         """True once clients have been asked to send something."""
         self._rows, self._numbers, self._equal, self._keeps = 0, 0, True, False
