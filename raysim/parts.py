@@ -23,6 +23,7 @@ from raysim._clients.rows.elementwise import ScatteredRows, combine_elementwise
 from raysim._clients.rows.neighbour_rows import Neighbours
 from raysim._clients.rule_defined_loss import Each, Frozen, RuleLoss, loss
 from raysim._clients.user_training.client_context import Client
+from raysim._clients.weights_of_gradients import gradient_weights, has_gradient_weights
 from raysim._core import streams
 from raysim._core.client_kinds import Kind, ModelWithKinds, Width
 from raysim._core.common.auto_values import auto
@@ -149,6 +150,8 @@ __all__ = [  # noqa: RUF022 (grouped by purpose)
     "Term",
     "compress",
     "correction",
+    "gradient_weights",
+    "has_gradient_weights",
     "local_update",
     "loss",
     "proximal",

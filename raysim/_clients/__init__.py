@@ -23,6 +23,7 @@ Local training:
     batches.py                       the batches of each local step; public_examples.py has the public examples
     optimizer_formulas.py            formulas of optimisers' steps
     learning_rates.py                the learning rate of each local step under a schedule
+    weights_of_gradients.py          how much of its gradients an update by SGD holds
     regularisers.py                  proximal terms, corrections and pulls that rules add
     rule_defined_loss.py             a loss that a rule gives, and its values for each client
     training/                        training requests, phases and forward passes

@@ -50,9 +50,9 @@ class Execution(Plugin):
     64 channels, or if a block is a single client with about a million parameters or more.
 
     ``fastest`` times all backends on the whole first block, on any device, and records its choice.
-    With ``own``, each client trains a plain copy of your network. A run takes it by itself for a torch optimiser
-    or a training function in ``Local``, and for a network that the other backends would not train as PyTorch does.
-    ``Local.privacy`` runs with the backend ``private``.
+    With ``own``, each client trains a plain copy of your network. A run takes it by itself for a training
+    function, for a torch optimiser that raysim's cannot replace, and for a network that the other backends would not
+    train as PyTorch does. ``Local.privacy`` runs with the backend ``private``.
 
     ``fused`` trains client by client in loops compiled by Numba (about 15 seconds, once per machine), on
     ``Placement.threads`` threads. Its results are bit-identical on any number of threads. With cross-entropy or squared
@@ -159,7 +159,7 @@ def choose_execution(
 
 def _check_user_training_settings(execution: Execution, local: Local) -> None:
     """Refuse settings that the user's own training code would not follow."""
-    code = "the function in Local.train" if local.train else "a torch optimiser"
+    code = "the function in Local.train" if local.train else "this torch optimiser, on this network,"
     if execution.form not in ("auto", "fastest", "loop", "own"):
         raise ConfigError(
             f"Execution.backend is {execution.form!r}, but {code} trains one client after the other. Use 'auto', or "

@@ -25,7 +25,7 @@ from raysim._clients.backends.rule_loss_choice import backend_for_rule_loss
 from raysim._clients.batch_norm_statistics import BlockStatistics
 from raysim._clients.batches import Batches, per_client_example_indices, whole
 from raysim._clients.broadcast_table import Table
-from raysim._clients.client_blocks import RoundPlan, Shards
+from raysim._clients.client_blocks import RoundPlan, Shards, lr_of_round
 from raysim._clients.client_kinds import Kinds
 from raysim._clients.client_state import ClientState
 from raysim._clients.datasets.epoch_position import advance_step_counters, epoch_shuffle_keys
@@ -33,6 +33,7 @@ from raysim._clients.datasets.evaluation_sets import VALIDATION
 from raysim._clients.datasets.shared_partition_sampler import ExampleSequences
 from raysim._clients.dpsgd.poisson_batch import GRADIENTS, Lots, PoissonBatchSampler
 from raysim._clients.hardware.global_random_generators import contains_user_code
+from raysim._clients.learning_rates import means_and_factors
 from raysim._clients.neural_network import buffers_and_frozen_weights
 from raysim._clients.neural_network.copy_network import copy_network, move_network
 from raysim._clients.neural_network.features_and_head import find_head, head_names
@@ -72,7 +73,7 @@ from raysim._clients.user_client_function_support import (
     train_and_revert_skipped,
     zero_skipped_gradients,
 )
-from raysim._clients.work_counts import FORWARD, ExtraWork, Work
+from raysim._clients.work_counts import FORWARD, STEPS, ExtraWork, Work
 from raysim._clients.worker import ClientWorker
 from raysim._core import streams
 from raysim._core.local_training_settings import Local
@@ -90,6 +91,8 @@ ONE_STEP_SIZE = (
     "{} needs one learning rate for all layers, but Local.layers gives some their own. Set only weight_decay by "
     "layer, or use a rule that only needs the clients' updates, such as Averaging."
 )
+SEVERAL_RATES = "This rule needs one learning rate, but the groups of Local.optimizer have several."
+NO_GRADIENT = "Some steps leave a parameter without a gradient, and torch's optimiser then skips it."
 UNCOUNTED = (
     "This rule computes with Cohort.data or Cohort.module, which takes no simulated time and adds nothing to "
     "examples_seen. Say what clients compute, as in cohort.count(trainings=1) or cohort.count(passes=1 / 3)."
@@ -289,27 +292,86 @@ class Cohort:
     def optimizers(self) -> list[Optimizer]:
         """The local optimiser, or under ``Local.layers`` that of each group of layers."""
         whole = self.local.optimizer
+        if self.local.is_own and (equivalent := self.worker.equivalent):
+            return [equivalent.local.optimizer, *filter(None, (e.optimizer for e in equivalent.local.layers))]
         return [group.optimizer for group in whole.groups] if isinstance(whole, ByLayer) else [whole]
 
     @property
     def lr(self) -> Any:
         """Learning rate of local training in this round: a number, or a column [C, 1].
 
-        Under a schedule by step it is the mean of each client's learning rates.
+        Under a schedule by step or a torch scheduler it is the mean of each client's learning rates.
 
         Raises:
             ConfigError: layers have learning rates of their own, or only the user's code knows them.
         """
         self.require_one_step_size()
-        return self.step.lr
+        return self.scheduled_step.lr
 
     def require_one_step_size(self) -> None:
         """Raise ConfigError if layers have learning rates of their own, or only the user's code knows them."""
-        local = self.worker.local
-        if local.is_own and (local.train or local.scheduler or math.isnan(self.plan.lr)):
+        local, equivalent = self.worker.local, self.worker.equivalent
+        is_known = equivalent and equivalent.has_one_rate and not equivalent.counts_steps
+        if local.is_own and (local.train or (local.scheduler and not is_known) or math.isnan(self.plan.lr)):
             raise ConfigError(UNKNOWN_STEP_SIZE)
         if self._by_layer and not self._by_layer.one_step_size:
+            if equivalent:  # where torch trains, the rule gets the parameter lr of the user's function
+                raise buffers_and_frozen_weights.NeedsPlainCopies.because(SEVERAL_RATES, None)
             raise ConfigError(ONE_STEP_SIZE.format("This rule"))
+
+    @functools.cached_property
+    def scheduled_step(self) -> LocalStep:
+        """The round's local step at the rates of ``Local.scheduler``, or of the optimiser that a function creates."""
+        step, equivalent = self.step, self.worker.equivalent
+        if equivalent is None or (not equivalent.has_one_rate and self.worker.local.is_own):
+            return step
+        if self.worker.local.is_own and not isinstance(equivalent.local.optimizer.lr, Schedule):
+            step = replace(step, lr=equivalent.local.optimizer.lr)
+        return self._with_listed_rates(step, self.steps_C)
+
+    def _with_listed_rates(self, step: LocalStep, steps_C: np.ndarray) -> LocalStep:
+        """Return a step with the rates of a torch scheduler. A rate that the rule gave replaces their mean."""
+        if self.worker.equivalent is None or self.worker.equivalent.rates is None:
+            return step
+        done_C = np.zeros_like(steps_C)
+        if self.worker.equivalent.counts_steps:
+            done_C = self._scheduler_steps(step).cpu().numpy()[:, 0]
+        lr_CKG = self._listed_rates(self.tasks.rounds(self.round, len(self)), steps_C, done_C)
+        if self._by_layer and not self._by_layer.one_step_size:
+            return replace(step, factor_CKG=lr_CKG * [g.lr_factor for g in self._by_layer.groups])
+        mean_C, factor_CK1 = means_and_factors(lr_CKG[:, :, :1], steps_C)
+        is_given = step.lr is not self.step.lr and not self.worker.local.is_own
+        return replace(
+            step, lr=step.lr if is_given else scalar_or_column(mean_C, self.device), factor_CKG=factor_CK1
+        )
+
+    def _listed_rates(self, round_C: np.ndarray, steps_C: np.ndarray, done_C: np.ndarray) -> np.ndarray:
+        """Return the rate of each client, step and group of layers, [C, K, G]."""
+        equivalent = self.worker.equivalent
+        assert equivalent is not None
+        assert equivalent.rates is not None
+        initial: list[Any] = [each.lr for each in self.optimizers]
+        return equivalent.rates.of_clients(initial, round_C, steps_C, done_C)
+
+    def _scheduler_steps(self, step: LocalStep) -> Tensor:
+        """Return the steps that each client's kept scheduler has taken, [C, 1]."""
+        name = f"steps of the scheduler of {optimizer_state_name(step.frozen)}"
+        return self.state.rows(name, torch.zeros(1, dtype=torch.int64, device=self.device))
+
+    def _note_torch_steps(
+        self, step: LocalStep, steps_C: np.ndarray, skips_C: np.ndarray | None
+    ) -> dict[str, Tensor]:
+        """Count and report the steps that raysim's optimiser has taken in the place of torch's."""
+        equivalent = self.worker.equivalent
+        if equivalent is None or self.worker.local.is_own:
+            return {}
+        if equivalent.needs_all_gradients and self.worker.network.has_had_unused:
+            raise buffers_and_frozen_weights.NeedsPlainCopies.because(NO_GRADIENT, None)
+        taken_C = torch.from_numpy(steps_C if skips_C is None else steps_C * ~skips_C).to(self.device)
+        if equivalent.counts_steps:
+            _ = self.scheduled_step  # which holds for the whole exchange
+            self._scheduler_steps(step).add_(taken_C.unsqueeze(1))
+        return {STEPS: taken_C.float()}
 
     def _build_local_step(self, phase: Phase | None = None) -> LocalStep:
         """Build the local step that ``Local`` describes, with these clients' learning rates for the round or phase."""
@@ -318,7 +380,10 @@ class Cohort:
         version_C = self.tasks.version_C
         rate = local.optimizer.lr
         layers = self._by_layer
-        step = LocalStep.of(local, plan.lr, self.device)
+        lr = plan.lr
+        if self.worker.equivalent and (local.is_own or math.isnan(lr)):  # the plan has the rate for rules
+            lr = lr_of_round(local, self.worker.examples.shards, plan.round, plan.pace)
+        step = LocalStep.of(local, lr, self.device)
         has_layer_lrs = layers is not None and not layers.one_step_size
         by_version = version_C is not None and isinstance(rate, Schedule)
         if not len(self) or not (has_layer_lrs or by_version or is_per_step_schedule(rate)):
@@ -506,6 +571,7 @@ class Cohort:
             batches = batches.during(steps)
             step = step.during(steps)
             self._part = f" from step {steps.start}" if steps.start else ""
+        step = step if local.is_own else self._with_listed_rates(step, batches.steps_C)
         training = LocalTraining(
             x_CP=x_CP,
             start=start,
@@ -530,6 +596,7 @@ class Cohort:
             else train_and_revert_skipped(backend, training, skips_C)
         )
         idle_CK = reports.pop(IDLE, None)
+        reports |= self._note_torch_steps(step, batches.steps_C, skips_C)
         self._trains = True
         self._part = ""
         gradients = (
@@ -645,6 +712,8 @@ class Cohort:
         term, pull = self.layout.spread(optimizer, term, pull)
         if lr is not None:
             self.require_one_step_size()
+            if self.worker.local.is_own and (self.worker.local.scheduler or math.isnan(self.step.lr)):
+                raise ConfigError(UNKNOWN_STEP_SIZE)  # torch would not train at this rate
         if optimizer is not None and self._by_layer and not find_per_layer_optimizer(optimizer):
             raise ConfigError(
                 f"This rule trains with its own optimiser, {type(optimizer).__name__}, which would ignore "

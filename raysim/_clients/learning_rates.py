@@ -57,6 +57,10 @@ class Stretch(NamedTuple):
 
     def factors(self, rate: Rate, round_C: np.ndarray, steps_C: np.ndarray) -> np.ndarray:
         """Return the size of each client's steps relative to their mean, [C, K, 1]."""
-        sizes_CK1 = self.of_clients([rate], round_C, steps_C)
-        mean_C11 = sizes_CK1.sum(1, keepdims=True) / np.maximum(steps_C, 1)[:, None, None]
-        return np.divide(sizes_CK1, mean_C11, out=np.ones_like(sizes_CK1), where=mean_C11 != 0)
+        return means_and_factors(self.of_clients([rate], round_C, steps_C), steps_C)[1]
+
+
+def means_and_factors(sizes_CK1: np.ndarray, steps_C: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    """Return the mean size of each client's steps, [C], and their sizes relative to it, [C, K, 1]."""
+    mean_C11 = sizes_CK1.sum(1, keepdims=True) / np.maximum(steps_C, 1)[:, None, None]
+    return mean_C11[:, 0, 0], np.divide(sizes_CK1, mean_C11, out=np.ones_like(sizes_CK1), where=mean_C11 != 0)

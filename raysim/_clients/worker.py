@@ -47,6 +47,7 @@ from raysim._clients.rows.gossip_mixing import Mixing, chunk_column_slice, mix
 from raysim._clients.rows.personal_layers import make_row_layout
 from raysim._clients.rows.recorded_updates import SentUpdates
 from raysim._clients.user_training.client_modules import ClientModuleFactory
+from raysim._clients.user_training.listed_rates import Equivalent
 from raysim._clients.user_training.loaders_for_functions import ClientLoaders
 from raysim._clients.user_training.move_to_function_device import FunctionDeviceFinder
 from raysim._clients.user_training.stateful_networks import make_network_function
@@ -92,6 +93,7 @@ class WorkerSetup:
         arithmetic: how GPUs compute.
         kinds: the networks of the clients; None if all have ``module``.
         inputs: records the files and data that the user's code reads; None without such code.
+        equivalent: of the experiment's torch optimiser, if it has one. It trains if ``local`` is not the user's.
     """
 
     dataset: Dataset
@@ -107,6 +109,7 @@ class WorkerSetup:
     arithmetic: Arithmetic = field(default_factory=Arithmetic)
     kinds: Kinds | None = None
     inputs: RunInputs | None = None
+    equivalent: Equivalent | None = None
 
     def __post_init__(self) -> None:
         """Reject a full-corpus batch that exceeds memory, and an objective that would perturb integer inputs."""
@@ -189,7 +192,7 @@ class ClientWorker:
         """Sums that the server may still collect, by ticket (see ``means_kept_on_workers.py``)."""
         self.server = ServerOnDevice()
         self.layout = make_row_layout(self.network, setup.keep)
-        self.local = self.layout.local(setup.local)
+        self.local, self.equivalent = self.layout.local(setup.local), setup.equivalent
         self.loaders = ClientLoaders(data, setup.shards, self.local, self.network.inputs)
         self.evaluation_device = FunctionDeviceFinder(
             self.device, self.arithmetic, self.loaders.has_arrays, trains=False

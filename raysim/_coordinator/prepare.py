@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
+import copy
 import functools
+import math
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
-from torch import Tensor
+from torch import Tensor, nn
 
 from raysim._clients.backend_choice import initial_backend
 from raysim._clients.backends import CHANNELS_LAST, backend_of
@@ -17,6 +21,7 @@ from raysim._clients.client_blocks import (
     PerClientOverrides,
     RoundPlan,
     Shards,
+    lr_of_round,
     number_of_blocks,
     plan_round,
     sample_cohort_ids,
@@ -30,6 +35,7 @@ from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraState
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.row_layout import Layout
 from raysim._clients.rows.personal_layers import default_personal_parameters, make_row_layout
+from raysim._clients.user_training.listed_rates import DIFFERS, NOT_A_LIST, Equivalent
 from raysim._clients.worker import WorkerSetup
 from raysim._coordinator import restart_on_changed_buffers
 from raysim._coordinator.preparation import memory_checks, memory_sizes, preparation_cache
@@ -52,12 +58,17 @@ from raysim._coordinator.preparation.detect_unbatched_optimizers import safe_blo
 from raysim._coordinator.preparation.network_call_mode import report_plain_copy_fallback
 from raysim._coordinator.preparation.refuse_warmup_counters import require_warm_up_ends
 from raysim._coordinator.preparation.settings_from_checkpoint import ResumeChoices
+from raysim._coordinator.preparation.translate_torch_optimizer import translate
 from raysim._coordinator.privacy.dpsgd_budgets import calibrate_dpsgd_noise
 from raysim._coordinator.replay.input_changes import watch_inputs
 from raysim._core import streams
+from raysim._core.client_kinds import ModelWithKinds
 from raysim._core.interfaces import Dataset
+from raysim._core.local_training_settings import Local
 from raysim._core.machine import mmap_tensor_pool
 from raysim._core.optimizer_calls import state_size_per_client
+from raysim._core.plugin import ConfigError
+from raysim._core.user_training_components import OwnOptimizer
 from raysim._exchange.channel.transform_pipeline import Channel
 from raysim._exchange.clock.client_times import ClientTimes
 from raysim._exchange.evaluation.choose_held_out_examples import training_client_mask
@@ -67,6 +78,11 @@ from raysim._experiment.simulation import Simulation, check_client_shards, check
 from raysim._experiment.stop_rules import stops_of
 from raysim.models.target_unit import with_noted_conversion
 from raysim.rules.asynchronous import fraction_finishing_per_round
+
+NO_LONGER_EQUIVALENT = (
+    "This run began with settings of Local.optimizer and Local.scheduler that raysim's optimisers reproduce, and "
+    "cannot go on with others. Start a new run."
+)
 
 
 @dataclass(frozen=True)
@@ -112,6 +128,40 @@ class PreparedExperiment:
         return self.setup.kinds
 
     @property
+    def is_translated(self) -> bool:
+        """True if raysim's optimisers train in the place of a torch optimiser."""
+        return self.simulation.local.is_own and not self.setup.local.is_own
+
+    @property
+    def local(self) -> Local:
+        """Local training, with the optimiser that takes the steps."""
+        return self.setup.local if self.is_translated else self.simulation.local
+
+    def with_simulation(self, simulation: Simulation) -> PreparedExperiment:
+        """Return another trial of a stack. Its ``setup.equivalent`` is None if its torch optimiser has none."""
+        if not self.is_translated:
+            return replace(self, simulation=simulation)
+        found = _find_equivalent(simulation, lambda: self.setup.module, self.shards)
+        setup = replace(self.setup, local=found.local if found else simulation.local, equivalent=found)
+        return replace(self, simulation=simulation, setup=setup)
+
+    def with_rate(self, plan: RoundPlan) -> RoundPlan:
+        """Return a plan with this experiment's learning rate; under a torch scheduler, the mean of its clients'."""
+        local, equivalent = self.simulation.local, self.setup.equivalent
+        if equivalent and equivalent.has_one_rate:
+            local = equivalent.local
+        lr = lr_of_round(local, self.shards, plan.round, plan.pace)
+        if equivalent and equivalent.has_one_rate and equivalent.rates and len(plan.ids_C):
+            steps_C = plan.steps_C(local, self.shards.sizes_N[plan.ids_C])
+            round_C = np.full(len(steps_C), plan.round)
+            try:
+                lr_CK1 = equivalent.rates.of_clients([lr], round_C, steps_C, round_C * steps_C)
+                lr = float(lr_CK1.sum() / max(1, steps_C.sum()))
+            except ConfigError:  # the list ends, but clients that have missed rounds may not get so far
+                lr = math.nan
+        return replace(plan, lr=lr)
+
+    @property
     def channels_last(self) -> bool:
         """True if a GPU convolves in the memory format channels last."""
         return self.setup.backend.endswith(CHANNELS_LAST)
@@ -147,12 +197,14 @@ class PreparedExperiment:
     @property
     def row(self) -> int:
         """Number of floats in a client's parameters and optimiser state."""
-        return self.network.P + state_size_per_client(self.simulation.local.optimizer, self.network.initial())
+        return self.network.P + state_size_per_client(self.local.optimizer, self.network.initial())
 
     @property
     def sizes(self) -> memory_sizes.ByteSizes:
         """Bytes of a client, the server and the data."""
-        sizes = memory_sizes.estimate_byte_sizes(self.simulation, self.network, self.setup.dataset)
+        sizes = memory_sizes.estimate_byte_sizes(
+            _with_local(self.simulation, self.local), self.network, self.setup.dataset
+        )
         return sizes.adjusted_for_client_kinds(self.kinds) if self.kinds else sizes
 
     @property
@@ -196,9 +248,10 @@ class PreparedExperiment:
         has_client_models = sim.rule.own_models
         pace = fraction_finishing_per_round(sim.rule, self.cohort)
         homes = self.shares > 1 and self._has_stateful_sampled_clients
-        return plan_round(
+        plan = plan_round(
             sim.local, self.shards, ids, round, self.block, has_client_models, tasks, self.shares, pace, homes
         )
+        return self.with_rate(plan) if self.setup.equivalent and round < sim.rounds else plan
 
     @functools.cached_property
     def _has_stateful_sampled_clients(self) -> bool:
@@ -287,11 +340,73 @@ def _prepare_with_loaded_data(
     try_rule: RuleTrial | None,
     found: ExtraStateTensors,
 ) -> PreparedExperiment:
-    """Run the stages that follow the loading of the data; arguments as for ``prepare``."""
-    build = functools.partial(build_network, sim, dataset, shards, resumed, found)
+    """Prepare with raysim's optimisers if they take the steps of the user's; arguments as for ``prepare``."""
+    given = functools.cache(functools.partial(memory_checks.build_model_within_memory, sim, dataset, shards))
+    reason = resumed.network.facts.plain if resumed and resumed.network else found.plain
+    equivalent = None if reason in (DIFFERS, NOT_A_LIST) else _find_equivalent(sim, given, shards)
+    _fit_rule_to_function(sim, equivalent, shards.number)
+    stages = functools.partial(_run_stages, given, equivalent, dataset, shards, resumed, try_rule, found)
+    if resumed and resumed.backend and resumed.backend != "own" and sim.local.is_own:
+        if equivalent is None:
+            raise ConfigError(NO_LONGER_EQUIVALENT)
+        return _restore(stages(_with_local(sim, equivalent.local)), sim)
+    if (
+        equivalent
+        and not resumed
+        and found == restart_on_changed_buffers.NOTHING
+        and sim.execution.form != "own"
+    ):
+        with contextlib.suppress(ConfigError):  # torch may train what the fast backends refuse
+            return _restore(stages(_with_local(sim, equivalent.local)), sim)
+    return stages(sim)
+
+
+def _find_equivalent(sim: Simulation, network: Callable[[], nn.Module], shards: Shards) -> Equivalent | None:
+    if not sim.local.is_own or isinstance(sim.model, ModelWithKinds):
+        return None
+    return translate(sim.local, network, int(sim.local.steps_of(shards.sizes_N).max()))
+
+
+def _fit_rule_to_function(sim: Simulation, equivalent: Equivalent | None, clients: int) -> None:
+    """Let the rule judge what a function in ``Local.optimizer`` returns, which ``fit_rule`` has left open."""
+    if not (isinstance(sim.local.optimizer, OwnOptimizer) and sim.local.optimizer.is_function):
+        return
+    local = equivalent.local if equivalent and equivalent.has_one_rate else sim.local
+    for each in filter(None, (local.optimizer, *(entry.optimizer for entry in local.layers))):
+        sim.rule.fit(clients, sim.cohort_size(clients), replace(local, optimizer=each, layers=()))
+
+
+def _with_local(sim: Simulation, local: Local) -> Simulation:
+    """Return an experiment with other local training, and with the choices that were made for the first."""
+    if local is not sim.local:
+        sim = copy.copy(sim)
+        object.__setattr__(sim, "local", local)
+    return sim
+
+
+def _restore(prepared: PreparedExperiment, sim: Simulation) -> PreparedExperiment:
+    """Give back the user's optimiser, by which the run is stored and recognised."""
+    return replace(prepared, simulation=_with_local(prepared.simulation, sim.local))
+
+
+def _run_stages(
+    given: Callable[[], nn.Module],
+    equivalent: Equivalent | None,
+    dataset: Dataset,
+    shards: Shards,
+    resumed: ResumeChoices | None,
+    try_rule: RuleTrial | None,
+    found: ExtraStateTensors,
+    sim: Simulation,
+) -> PreparedExperiment:
+    """Run the stages that follow the loading of the data."""
+    build = functools.partial(build_network, sim, given, dataset, shards, resumed, found)
     is_usual = found == restart_on_changed_buffers.NOTHING and not resumed
     networks = preparation_cache.get_or_make("network", sim, build) if is_usual else build()
     network = networks.function
+    skips = equivalent and equivalent.needs_all_gradients and network.facts.unused
+    if equivalent and not sim.local.is_own and not resumed and (skips or network.facts.switched):
+        raise ConfigError("torch would train this network otherwise.")
     shards = with_token_weights(sim, network, dataset, shards)
     if resumed is None:
         require_warm_up_ends(sim, networks.module, network, dataset, shards)
@@ -319,6 +434,7 @@ def _prepare_with_loaded_data(
             times.kinds = kinds
     dataset = with_noted_conversion(dataset, networks.given)
     setup = _build_worker_setup(sim, dataset, shards, networks, backend, keep, kinds)
+    setup.equivalent = equivalent
     if resumed and not resumed.tf32_convolutions:
         setup.arithmetic = replace(setup.arithmetic, tf32_convolutions=False)
     cohort = sim.cohort_size(shards.number)

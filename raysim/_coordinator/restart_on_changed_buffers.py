@@ -16,6 +16,8 @@ from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraState
 
 T = TypeVar("T")
 NOTHING = ExtraStateTensors()
+KEEPS_TORCH = ExtraStateTensors(drops_buffers=True)
+"""Like any finding, it leaves the steps to a torch optimiser. It has no other effect: the rule decides this field."""
 
 
 def retry_on_new_shared_state(

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-from typing import Literal
+from dataclasses import dataclass, field, replace
+from typing import Any, Literal
 
 import numpy as np
+from torch.optim import SGD
 
 from raysim._core.common.auto_values import Auto, auto
 from raysim._core.common.name_hints import with_argument_hints
@@ -272,3 +273,13 @@ class Local(Plugin):
         """
         batch_C = np.minimum(sizes_C, self.examples_per_step or sizes_C)
         return (self.steps_of(sizes_C) if steps_C is None else steps_C) * batch_C + 1
+
+
+def fit_rule(rule: Any, clients: int, cohort: int, local: Local) -> None:
+    """Call ``Rule.fit``. A function in ``Local.optimizer`` may return SGD, so it is judged once there is a network."""
+    try:
+        rule.fit(clients, cohort, local)
+    except ConfigError:
+        if local.train or not (isinstance(local.optimizer, OwnOptimizer) and local.optimizer.is_function):
+            raise
+        rule.fit(clients, cohort, replace(local, optimizer=SGD))

@@ -1,6 +1,7 @@
 """The user's PyTorch code as components of ``Local``: an optimiser, a scheduler, or a whole training function.
 
-Their further parameters are fields, so that YAML and sweeps can set them. The form "own" runs them.
+Their further parameters are fields, so that YAML and sweeps can set them. The backend "own" runs them,
+unless raysim's optimisers take the same steps (``translate_torch_optimizer.py``).
 """
 
 from __future__ import annotations
@@ -62,6 +63,11 @@ class OwnOptimizer(OwnCode, Optimizer):
         if name == "lr":
             return math.nan
         raise AttributeError(name)
+
+    @property
+    def is_function(self) -> bool:
+        """True if only a call shows which optimiser it is."""
+        return not inspect.isclass(type(self).thing)
 
     def of_model(self) -> Callable[[nn.Module, Any, float], Any]:
         """Return a function (model, client, learning rate) -> optimiser; a learning rate of NaN is not passed on."""
@@ -159,8 +165,8 @@ NOT_ON_ROWS = (
 
 UNKNOWN_STEP_SIZE = (
     "This rule computes with the clients' learning rate, which only your own code or its scheduler knows. Train "
-    "with a Local.optimizer that has a parameter lr, and without Local.scheduler or Local.train. Or use a rule that "
-    "only needs the clients' updates, such as Averaging."
+    "without Local.train, with one rate for all layers of torch.optim.SGD, and with a scheduler that changes nothing "
+    "else (cycle_momentum=False). Or use a rule that only needs the clients' updates, such as Averaging."
 )
 
 FIELDS: dict[type[OwnCode], str] = {

@@ -11,7 +11,7 @@ from raysim._clients.optimizer_formulas import needs_loss
 from raysim._clients.rows.personal_layers import fit_layers
 from raysim._core.common.auto_values import Auto
 from raysim._core.interfaces import RuleTraits
-from raysim._core.local_training_settings import Local
+from raysim._core.local_training_settings import Local, fit_rule
 from raysim._core.optimizer_interface import Optimizer
 from raysim._core.plugin import ConfigError, Plugin, fields_of, shown
 from raysim._core.traits import Trait, get_component_trait
@@ -47,7 +47,7 @@ def check_rule_compatibility(simulation: Experiment, clients: int) -> None:
     with memory_estimate.explain_out_of_memory(
         f"The rule {type(rule).__name__}, with {clients:,} clients,", "Use fewer clients."
     ):
-        rule.fit(clients, size, simulation.local)
+        fit_rule(rule, clients, size, simulation.local)
     for name, value in vars(rule).items():
         if isinstance(value, OwnOptimizer):
             raise ConfigError(

@@ -58,7 +58,7 @@ def repeat_alone(request: Request) -> list[Trace]:
         run = RunDriver(simulation, request.make_log())
         run.calls_evaluation_function = request.is_whole
         with threads(simulation.placement.threads), contextlib.closing(run):
-            run.start(found=shared_state(request.digests))
+            run.start(found=shared_state(request.digests, simulation))
             request.perturb(run.coordinator)
             run.advance(request.rounds)
             traces.append(request.trace(run.coordinator))

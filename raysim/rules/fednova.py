@@ -20,6 +20,7 @@ from raysim.parts import (
     Term,
     at_round,
     auto,
+    gradient_weights,
     proximal,
 )
 from raysim.rules.averaging import Weighted, Weighting
@@ -105,39 +106,10 @@ class FedNova(Weighted):
 def normalised_update(cohort: Cohort, x_P: Tensor, mu: float) -> tuple[Tensor, Tensor]:
     """Each client's -d_i, [C, P], and its contribution to τ_eff, [C, 1]."""
     change_CP = cohort.update(x_P, term=_proximal_term(mu, x_P))
-    steps_C, factor_CK1, optimizers = cohort.steps_C, cohort.step.factor_CKG, cohort.optimizers
-    momenta = {(float(sgd.momentum), bool(sgd.gradient)) for sgd in map(as_sgd_formula, optimizers) if sgd}
-    if len(momenta) > 1:
-        raise ConfigError(
-            "FedNova has one a_i for all layers, but Local.layers gives some another momentum. Use the same for all."
-        )
-    numbers = *momenta.pop(), cohort.lr * mu
-    if factor_CK1 is None:
-        a_C = work(int(steps_C.max()), *numbers)[steps_C]
-    else:
-        a_C = np.array(
-            [work(K, *numbers, f_K1[:, 0])[K] for K, f_K1 in zip(steps_C, factor_CK1, strict=True)]
-        )
+    steps_C, a_C = cohort.steps_C, gradient_weights(cohort, mu)
     column = lambda value_C: torch.from_numpy(value_C.astype(np.float32)).to(change_CP.device).unsqueeze(1)
     change_CP.div_(column(np.where(steps_C > 0, a_C, 1)))  # without steps there is no change to divide
     return change_CP, column(steps_C if mu else a_C)
-
-
-def work(
-    steps: int,
-    rho: float = 0.0,
-    nesterov: bool = False,
-    eta_mu: float = 0.0,
-    factor_K: np.ndarray | None = None,
-) -> np.ndarray:
-    """a_i after 0, 1, ..., ``steps`` local steps, [steps + 1]; ``factor_K`` has their sizes relative to η."""
-    a, counter, totals = 0.0, 0.0, [0.0]
-    for factor in [1.0] * steps if factor_K is None else factor_K[:steps].tolist():
-        gradient = 1 - eta_mu * a
-        counter = rho * counter + gradient
-        a += factor * (gradient + rho * counter if nesterov else counter)
-        totals.append(a)
-    return np.array(totals)
 
 
 def _proximal_term(mu: float, x_P: Tensor) -> Term | None:

@@ -35,6 +35,7 @@ class Scaffnew(Rule):
     Acceleration! Finally!, 2022, https://arxiv.org/abs/2202.09357
     """
 
+    restarts_optimizer: ClassVar[bool] = True
     local_needs: ClassVar[Mapping[str, Any]] = {"steps": 5}
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
@@ -43,6 +44,10 @@ class Scaffnew(Rule):
             raise ConfigError(
                 "Scaffnew treats the local update divided by lr as the sum of a client's gradients, which is "
                 f"wrong for {local.optimizer}. Use SGD without momentum as Local.optimizer."
+            )
+        if local.scheduler is not None and local.keep_state:
+            raise ConfigError(
+                "Scaffnew's server must know the clients' learning rate. Set Local.keep_state=False."
             )
         if not local.steps or local.head_steps or local.work != "equal steps":
             raise ConfigError(

@@ -13,13 +13,14 @@ from raysim.parts import (
     Cohort,
     ConfigError,
     Local,
-    Optimizer,
     Rate,
     Rule,
     Server,
     at_round,
     combine_elementwise,
     correction,
+    gradient_weights,
+    has_gradient_weights,
 )
 from raysim.rules.alignment import full_gradient
 
@@ -35,6 +36,16 @@ class Scaffold(Rule):
     option II:  c_i⁺ = c_i - c + (x - y_i) / (K_i η), the mean gradient during training with K_i steps of size η;
     x ← x + η_g · mean over S of (y_i - x);  c ← c + (|S|/N) · mean over S of (c_i⁺ - c_i);  c_i ← c_i⁺.
 
+    With a schedule by step or a torch scheduler, K_i η is the sum of the client's learning rates η_k.
+
+    With momentum ρ, the corrected gradient enters the velocity, which is zero at the start of each round:
+    v ← ρ v + g_i(y) - c_i + c;  y ← y - η_k v. Option II then divides by Σ_k η_k (1 - ρ^k) / (1 - ρ), k = 1 ... K_i,
+    in place of K_i η (k + 1 in the exponent with Nesterov's momentum), so c_i⁺ is still a weighted mean of the
+    client's gradients. FL-bench takes the same local steps but divides by K_i η, which multiplies the error of c_i by
+    up to ρ / (1 - ρ) in each round. Code based on NIID-Bench corrects outside the velocity and divides by K_i η,
+    which gives the same y_i as here if gradients are constant and clients take equal steps. Weight decay counts as part
+    of g_i.
+
     All clients have the same weight, as in the paper. In a round with η = 0, which a schedule may reach, option II
     leaves all control variates unchanged.
 
@@ -46,7 +57,7 @@ class Scaffold(Rule):
 
     Args:
         option: update of the control variates: "I", a full gradient at x (exact, one more pass over the data), or "II",
-            from the local update (no additional computation; for plain SGD only), or "fresh", full gradients of the
+            from the local update (no additional computation; for SGD only), or "fresh", full gradients of the
             same round (two exchanges).
         server_lr: η_g, above 0, or a schedule over rounds.
     """
@@ -69,16 +80,19 @@ class Scaffold(Rule):
         """See ``Rule``."""
         return 0 if self.option == "fresh" else 1
 
+    @property
+    def restarts_optimizer(self) -> bool:  # pyright: ignore[reportIncompatibleVariableOverride]
+        """See ``Rule``."""
+        return self.option == "II"
+
     def fit(self, clients: int, cohort: int, local: Local) -> None:
-        """For option II, require plain SGD steps, whose change is -η times the sum of the gradients."""
+        """For option II, require SGD steps, whose change is a known weighted sum of this round's gradients."""
         if self.option != "II":
             return
-        optimizer = local.optimizer
-        has_own_step = type(optimizer).step is not Optimizer.step
-        if has_own_step or optimizer.init(torch.zeros(1, 1)):  # the second is its state, such as momentum
+        if not has_gradient_weights(local):
             raise ConfigError(
-                "Scaffold.option 'II' treats (x - y) / (K lr) as the mean gradient of K plain SGD steps, which "
-                f"is wrong for {optimizer}. Use SGD without momentum as Local.optimizer, or option 'I'."
+                "Scaffold.option 'II' finds the mean gradient from x - y, which needs SGD whose momentum starts at "
+                f"zero in each round, got {local.optimizer}. Use SGD with one rate and keep_state=False, or option 'I'."
             )
         if local.head_steps:
             raise ConfigError(
@@ -143,7 +157,7 @@ def corrected_update(cohort: Cohort, x_P: Tensor, c_P: Tensor, option: str) -> t
     if option == "I":
         renewed_CP = combine_elementwise(cohort.gradient(x_P), ("-", own_CP))
     else:  # c_i⁺ - c_i = -c - (y - x) / (K η)
-        steps_C1 = torch.from_numpy(cohort.steps_C).to(delta_CP).unsqueeze(1)
+        steps_C1 = torch.from_numpy(gradient_weights(cohort)).to(delta_CP).unsqueeze(1)
         divisor_C1 = -cohort.lr * steps_C1
         renewed_CP = combine_elementwise(delta_CP, ("/", divisor_C1), ("-", c_P))
         if not (delta_CP.is_cpu and divisor_C1.all()):  # a learning rate of 0 shows no gradient

@@ -81,7 +81,7 @@ def test_one_epoch_moves_the_weights_of_every_example_once(form, accumulate):
     simulation = numbered(
         partition=rs.partitions.Explicit([list(range(c, 80, 5)) for c in range(5)]),
         local=across(optimizer, batch_size=2, accumulate=accumulate),
-        execution=rs.Execution(form="auto" if form == "own" else form, block=2),
+        execution=rs.Execution(form=form, block=2),
         stop=[rs.Stop(examples_seen=80)],
     )
     before = simulation.initial_model()[0].weight.detach()[:, :80]

@@ -70,7 +70,7 @@ def test_torchs_optimisers_refuse_it(monkeypatch):
     add_field(monkeypatch)
     local = rs.Local(lambda model: torch.optim.SGD(model.parameters(), 0.1), steps=1)
     with pytest.raises(rs.ConfigError, match="cannot train with scale"):
-        digits(local=local).run(None)
+        digits(local=local, execution=rs.Execution("own")).run(None)
 
 
 def test_a_rules_own_gradients_have_it(monkeypatch):

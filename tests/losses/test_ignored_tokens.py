@@ -92,7 +92,6 @@ def test_a_step_is_that_of_torch(kind, form, accumulate):
     net, loss = KINDS[kind][0](), KINDS[kind][1]
     optimizer = functools.partial(torch.optim.SGD, lr=1.0) if form == "own" else rs.optimizers.SGD(1.0)
     local = rs.Local(optimizer, steps=1, batch_size=6 // accumulate, accumulate=accumulate)
-    form = "auto" if form == "own" else form
     expected = gradient(net, slice(None))
     torch.testing.assert_close(step(net, local, loss=loss, execution=rs.Execution(form=form)), expected)
 

@@ -29,7 +29,7 @@ def experiment(rule, form="loop", **changes):
         "partition": rs.partitions.Explicit(SHARES),
         "model": rs.models.Custom(network),
         "local": rs.Local(torch_sgd if form == "torch" else SGD, epochs=1, batch_size=4, shuffle=False),
-        "execution": rs.Execution("auto" if form == "torch" else form),
+        "execution": rs.Execution("own" if form == "torch" else form),
         "rounds": ROUNDS,
         "evaluation": rs.Evaluation(test=0.0),  # a plain loop trains on all examples
     }

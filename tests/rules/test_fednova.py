@@ -5,7 +5,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.rules.fednova import work
+from raysim._clients.weights_of_gradients import work
 from tests.rules.flat import ByHand, average
 from tests.support.experiments import digits
 

@@ -355,7 +355,10 @@ WAYS = {
         "execution": rs.Execution(form="stacked"),
         "local": rs.Local(rs.optimizers.SGD(0.1), steps=1),
     },
-    "torch": {"local": rs.Local(functools.partial(torch.optim.SGD, lr=0.1), steps=1)},
+    "torch": {
+        "local": rs.Local(functools.partial(torch.optim.SGD, lr=0.1), steps=1),
+        "execution": rs.Execution("own"),
+    },
 }
 
 

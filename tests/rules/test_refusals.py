@@ -77,7 +77,12 @@ def test_fields_out_of_range_are_refused(rule, fields, words):
         (r.FedNova(), Signs(lr=0.1), {"steps": 2}, "for SGD alone, but Local.optimizer is Signs"),
         (r.FedNova(), MOMENTUM, {"steps": 2, "keep_state": True}, "Set keep_state=False, or momentum=0"),
         (r.FedNova(mu=20.0), SGD(lr=0.1), {"steps": 2}, "must be below 1, got 2: ... mu below 10"),
-        (r.Scaffold(), MOMENTUM, {"steps": 2}, "Use SGD without momentum as Local.optimizer"),
+        (
+            r.Scaffold(),
+            MOMENTUM,
+            {"steps": 2, "keep_state": True},
+            "Use SGD with one rate and keep_state=False",
+        ),
         (
             r.Scaffold(),
             SGD(lr=0.1),

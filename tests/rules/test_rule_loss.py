@@ -39,7 +39,7 @@ def simulation(rule, net=None, form="auto", block=4, local=None, **fields):
         model=rs.models.Custom(net or network()),
         local=rs.Local(**settings | (local or {})),
         rule=rule,
-        execution=rs.Execution(form="auto" if form in ("torch", "function") else form, block=block),
+        execution=rs.Execution(form={"torch": "own", "function": "auto"}.get(form, form), block=block),
         rounds=3,
         **{"evaluation": rs.Evaluation(test=0.0)} | fields,  # a plain loop trains on all examples
     )

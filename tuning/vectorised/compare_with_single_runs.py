@@ -160,7 +160,8 @@ def _describe_model_mismatch(specimen: SmallExperiment, simulations: Sequence[Si
     together = functools.cache(functools.partial(_run_vectorised, specimen, prepared, simulations))
     compared = 0
     for place, sim in enumerate(simulations):
-        single = replace(prepared, simulation=sim, setup=replace(prepared.setup, local=sim.local))
+        single = prepared.with_simulation(sim)
+        single = replace(single, setup=replace(single.setup, local=single.local))
         alone = functools.cache(specimen.runner(single, MODEL.__eq__))
         if not alone(0)[MODEL].isfinite().all():
             continue

@@ -9,6 +9,7 @@ from typing import TypeVar
 import torch
 
 from raysim._clients.backends import BACKENDS
+from raysim._coordinator.preparation.translate_torch_optimizer import may_translate
 from raysim._core.client_kinds import ModelWithKinds
 from raysim._core.common.equality import values_equal
 from raysim._core.common.ownership import is_built_in
@@ -152,7 +153,7 @@ def _unsupported_values(simulation: Simulation) -> Iterator[str]:
         yield f"rule.{type(simulation.rule).__name__} is not known to work in vectorised runs"
     if isinstance(simulation.model, ModelWithKinds):
         yield "its clients have different networks"
-    if simulation.local.is_own:
+    if simulation.local.is_own and not may_translate(simulation.local):
         yield "your own code trains one client after the other"
     if type(simulation.selection) is not Uniform:
         yield "selection chooses clients separately for each experiment"

@@ -68,8 +68,15 @@ class LockstepTrials:
         plan: Callable[[int], RoundPlan],
         is_divisible: bool = False,
     ) -> None:
-        optimizers = [simulation.local.optimizer for simulation in simulations]
+        each = [replace(prepared.with_simulation(simulation), block=block) for simulation in simulations]
+        optimizers = [trial.local.optimizer for trial in each]
+        if (
+            any(trial.local.is_own or trial.local.layers for trial in each)
+            or len(set(map(type, optimizers))) > 1
+        ):
+            raise NotStackable("their torch optimisers have groups, or settings that raysim's lack")
         self._worker = VectorisedWorker(prepared.setup, prepared.device, optimizers, block, is_divisible)
+        self._worker.equivalents = [trial.setup.equivalent for trial in each]
         if not self._worker.worker.backend.stacks:
             raise NotStackable("its network trains one client after the other on this device")
         self._way = "divisible" if is_divisible else len(simulations)
@@ -79,10 +86,8 @@ class LockstepTrials:
             self._guard = UserRuleGuard(simulations, self._worker.rows, prepared.P)
         self._prepared = replace(prepared, block=block)
         self.trials = [
-            VectorisedTrial(
-                replace(self._prepared, simulation=s), i, Server(prepared.initial()), plan, self._worker
-            )
-            for i, s in enumerate(simulations)
+            VectorisedTrial(trial, i, Server(prepared.initial()), plan, self._worker)
+            for i, trial in enumerate(each)
         ]
         digests = RunDigests(
             replace(prepared, block=0) if is_divisible else self._prepared,
@@ -95,10 +100,7 @@ class LockstepTrials:
         self.round = 0
         self._has_own_code = global_random_generators.contains_user_code(list(simulations))
         groups = [[trial] for trial in self.trials] if is_divisible else [self.trials]
-        self._auditors = [
-            (group, Auditor(replace(self._prepared, simulation=simulations[group[0].number]), len(group)))
-            for group in groups
-        ]
+        self._auditors = [(group, Auditor(each[group[0].number], len(group))) for group in groups]
         self._audit_models(self.trials)
         self._evaluate(self.trials)
 

@@ -139,11 +139,14 @@ class Population:
     def _optimizer_state_size(self) -> int:
         """Return the size of a row's optimiser state, in the trial where it is largest."""
         x_P = self.prepared.network.initial()
-        return max(state_size_per_client(simulation.local.optimizer, x_P) for simulation in self.simulations)
+        return max(
+            state_size_per_client(self.prepared.with_simulation(s).local.optimizer, x_P)
+            for s in self.simulations
+        )
 
     def _trial_bytes(self, simulation: Simulation) -> float:
         """Return the memory that a trial adds to a stack. The data and the block in training are shared."""
-        prepared = replace(self.prepared, simulation=simulation)
+        prepared = self.prepared.with_simulation(simulation)
         sizes = prepared.sizes
         unused = simulation.rule.kept_rows - count_client_state_rows(simulation.rule)
         kept = prepared.shards.number * (sizes.kept_client + sizes.maybe_kept - unused * sizes.model)

@@ -11,7 +11,7 @@ import itertools
 import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 import torch
@@ -28,6 +28,7 @@ from raysim._clients.rows.gossip_mixing import Mixing
 from raysim._clients.training.per_layer_optimizer import bind_layer_shapes
 from raysim._clients.training.per_trial_hyperparameters import copy_with_per_row_values
 from raysim._clients.training.training_inputs_and_result import LocalStep
+from raysim._clients.user_training.listed_rates import Equivalent
 from raysim._clients.work_counts import Work
 from raysim._clients.worker import ClientWorker, WorkerSetup
 from raysim._core.gpu_precision_settings import with_gpu_arithmetic
@@ -60,7 +61,7 @@ from .merge_hyperparameters import (
 from .trial import GossipRequest
 from .vectorise_user_rules import can_merge_requests, is_elementwise_function, require_vectorisable_calls
 
-Numbers = tuple[Any, Any, Sequence[Rate]]
+Numbers = tuple[Any, Any, Sequence[Rate], Sequence[Equivalent | None]]
 
 
 @dataclass(frozen=True)
@@ -123,7 +124,8 @@ class StackedCohort(Cohort):
         begin: first of the rows.
         end: one past the last.
         request: the exchange, with merged values.
-        numbers: the merged local optimiser, its learning rate in this round, and each trial's number or schedule.
+        numbers: the merged local optimiser, its learning rate in this round, each trial's number or schedule, and
+            the equivalent of each trial's torch optimiser.
     """
 
     def __init__(
@@ -156,7 +158,8 @@ class StackedCohort(Cohort):
         """See ``Batches``."""
         self.sharing = stack.every
         """The number of trials that are taken to share the work on its batches."""
-        optimizer, lr, rates = numbers
+        optimizer, lr, rates, equivalents = numbers
+        self._equivalents = equivalents[first:last]
         self._others = ", ".join(optimizer.fields) if isinstance(optimizer, PerTrialPlugin) else ""
         stepping, lr = self.value(optimizer), self.value(lr)
         if isinstance(lr, Tensor):  # for optimisers and rules that read it
@@ -169,6 +172,19 @@ class StackedCohort(Cohort):
             return None
         stretch, steps_C = self.worker.examples.shards.stretch(self.worker.local), self.steps_C[:: len(rates)]
         each = [stretch.factors(rate, np.full(len(steps_C), self.round), steps_C) for rate in rates]
+        return np.stack(each, 1).reshape(len(self), *each[0].shape[1:])
+
+    def _listed_rates(self, round_C: np.ndarray, steps_C: np.ndarray, done_C: np.ndarray) -> np.ndarray:
+        """Return the rates of each row's own trial."""
+        T, each = len(self._equivalents), []
+        for t, of in enumerate(self._equivalents):
+            assert of is not None
+            assert of.rates is not None
+            each.append(
+                of.rates.of_clients(
+                    [cast("float", of.local.optimizer.lr)], round_C[t::T], steps_C[t::T], done_C[t::T]
+                )
+            )
         return np.stack(each, 1).reshape(len(self), *each[0].shape[1:])
 
     def value(self, value: Any) -> Any:
@@ -342,6 +358,7 @@ class VectorisedWorker:
         self._plan: VectorisedCohortPlan | None = None
         self._planned_rows = rows
         self._postponed: list[Callable[[], None]] | None = None
+        self.equivalents: Sequence[Equivalent | None] = [None] * len(optimizers)
         self._numbers: tuple[tuple[int, ...], Any] | None = None
 
     def set_facts(self, **facts: bool) -> None:
@@ -462,7 +479,8 @@ class VectorisedWorker:
         )
         request = calls[0].with_values(move_value_to_device(value, self.device) for value in merged)
         lr = merge_values([c.plan.lr for c in calls], self.device)
-        numbers = self._merged_optimizer(tuple(trials)), lr, [self.optimizers[t].lr for t in trials]
+        rates, equivalents = [self.optimizers[t].lr for t in trials], [self.equivalents[t] for t in trials]
+        numbers = self._merged_optimizer(tuple(trials)), lr, rates, equivalents
         return self._run_merged_request(
             request, self._cached_cohort_plan(base, np.array(trials), rows), numbers
         )

@@ -16,7 +16,7 @@ from typing import Any, Protocol
 import numpy as np
 from torch import Tensor
 
-from raysim._clients.client_blocks import RoundPlan, lr_of_round
+from raysim._clients.client_blocks import RoundPlan
 from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, chunks
 from raysim._clients.rows.gossip_mixing import Mixing
 from raysim._clients.rows.personal_layers import server_model_with_personal_mean
@@ -232,9 +232,7 @@ class VectorisedTrial:
         run = self.coordinator
         if run.prepared.times:
             return run.clients()
-        plan = self._common_plan(self.server.round)
-        lr = lr_of_round(run.simulation.local, run.prepared.shards, plan.round)
-        return run.rounds.clients(replace(plan, lr=lr), self.server)
+        return run.rounds.clients(run.prepared.with_rate(self._common_plan(self.server.round)), self.server)
 
     def resume_round(self, reply: Any) -> Request | None:
         """Answer the last request; returns the next one, or None if the round has ended."""

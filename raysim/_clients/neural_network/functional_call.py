@@ -254,6 +254,7 @@ class NetworkFunction:
         self.columns = {name: slice(a, b) for name, (a, b) in zip(trained, ends, strict=False)}
         """The columns of each trainable parameter."""
         self.unused: Sequence[str] = ()
+        self.has_had_unused = False  # in any gradient so far
         """The parameters that got no gradient in the last call of ``gradient``."""
         # The number of columns at the end of a row that hold running statistics:
         self.statistics = sum(self.sizes[len(trained) :])
@@ -626,6 +627,7 @@ class NetworkFunction:
         with torch.enable_grad():
             loss, found = self.strictly(by)
         self.unused = [name for name, g in zip(self.columns, found, strict=False) if g is None]
+        self.has_had_unused |= bool(self.unused)
         grads = [torch.zeros_like(p) if g is None else g for p, g in zip(tensors, found, strict=True)]
         if not self.statistics:
             return loss, grads, None

@@ -122,7 +122,9 @@ def single_steps(cohort: Cohort, other_batches: bool = False) -> Iterator[Single
     total_C = torch.zeros(len(cohort), device=cohort.device)
     most = 0
     for k in range(batches.steps):
-        step = SingleStep(k, worker.backend, batches.at(k), cohort.step.rows(0, batches.active(k)).at(k))
+        step = SingleStep(
+            k, worker.backend, batches.at(k), cohort.scheduled_step.rows(0, batches.active(k)).at(k)
+        )
         yield step
         total_C[: step.clients] += step.loss_C
         most = max(most, step.gradients)

@@ -19,6 +19,7 @@ training_loop.py            torch optimisers for each client, and their training
 closure_steps.py            one step of such an optimiser, with a closure if it needs one
 kept_optimizer.py           how these and their schedulers continue in the next round
 scheduler_length.py         whether a scheduler was made for one round
+listed_rates.py             a scheduler as a list of rates, for raysim's optimisers in the place of torch's
 object_snapshots.py         all that an optimiser holds, in plain values
 call_training_function.py   one call of a training function
 pass_counter.py             counts a training function's passes through its network

@@ -13,7 +13,7 @@ from torch import nn
 from raysim._clients.user_training.client_context import Client
 from raysim._clients.user_training.object_snapshots import Snapshot, restore_snapshot, take_snapshot
 from raysim._clients.user_training.reachable_objects import direct_references
-from raysim._clients.user_training.scheduler_length import declared_length, has_ended
+from raysim._clients.user_training.scheduler_length import is_short
 from raysim._core.local_training_settings import Local
 from raysim._core.plugin import ConfigError, Schedule
 from raysim._core.user_code.traversal import walk_object_graph
@@ -88,10 +88,8 @@ class OptimizerKeeper:
         """Return whether the scheduler was made for one round, after the steps of one."""
         if kept["made"]["scheduler"].get("last_epoch", 0) > 0:  # the user's code has put it in its place
             return True
-        length = declared_length(made.scheduler)
-        if length is not None:
-            return length <= steps
-        return self._scheduler_takes_client or has_ended(made.optimizer)
+        rates = (group.get("lr", 1) for group in made.optimizer.param_groups)
+        return is_short(made.scheduler, steps, self._scheduler_takes_client, rates)
 
     def _resume_both(self, made: Made, lr: float, kept: dict[str, Any]) -> None:
         optimizer, scheduler = made.optimizer, made.scheduler

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 from torch.optim.lr_scheduler import ChainedScheduler, ConstantLR, OneCycleLR, SequentialLR
@@ -27,6 +28,9 @@ def declared_length(scheduler: Any) -> float | None:
     return next((length for length in lengths if isinstance(length, (int, float))), None)
 
 
-def has_ended(optimizer: Any) -> bool:
-    """Return whether a scheduler has brought all learning rates down to zero."""
-    return all(group.get("lr", 1) <= _ZERO for group in optimizer.param_groups)
+def is_short(scheduler: Any, steps: int, takes_client: bool, rates: Iterable[float]) -> bool:
+    """Return whether a scheduler was made for one round of so many steps, after which it has these rates."""
+    length = declared_length(scheduler)
+    if length is not None:
+        return length <= steps
+    return takes_client or all(rate <= _ZERO for rate in rates)

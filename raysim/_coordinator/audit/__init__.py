@@ -5,4 +5,5 @@ audit_schedule.py        decides in which rounds and on which clients to audit, 
 audit_on_worker.py       runs one audit where the clients train, and compares evaluation
 compare_with_pytorch.py  compares local training
 reference_optimizer.py   the reference optimiser for that comparison
+compare_optimizer.py     compares raysim's stand-ins for a torch optimiser and scheduler with torch's own
 """

@@ -19,6 +19,7 @@ from raysim._clients.backends.fused_choice import STAGES, STEP
 from raysim._clients.neural_network.buffers_and_frozen_weights import NeedsPlainCopies
 from raysim._clients.optimizer_formulas import as_sgd_formula, has_valid_shortcut
 from raysim._coordinator.audit.audit_on_worker import AuditRequest
+from raysim._coordinator.audit.compare_optimizer import find_optimizer_fault
 from raysim._coordinator.prepare import PreparedExperiment
 from raysim._core import streams
 from raysim._core.plugin import ConfigError
@@ -67,6 +68,12 @@ class Auditor:
         """
         if not self._active or server.round == self._done:
             return
+        rounds, round = self._prepared.simulation.rounds, server.round
+        is_due = self._prepared.is_translated and (
+            round.bit_count() <= 1 or round == rounds
+        )  # it costs little
+        if is_due and (fault := find_optimizer_fault(self._prepared, min(round, max(0, rounds - 1)))):
+            raise NeedsPlainCopies.because(fault, None)
         if (0 if anyway else server.round) not in self._audited_rounds:
             return
         server.fetch_model()
@@ -117,7 +124,7 @@ class Auditor:
         the round's uniform sample.
         """
         prepared = self._prepared
-        local = prepared.simulation.local
+        local = prepared.local
         is_first = not round or (prepared.network.facts.keeps_form and self._done < 0)
         ids_C = np.arange(prepared.shards.number) if is_first else prepared.plan(round - 1).ids_C
         kind_C = prepared.kinds.kind_N[ids_C] if prepared.kinds else np.zeros(len(ids_C))

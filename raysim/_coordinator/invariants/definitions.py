@@ -111,7 +111,7 @@ def check_block_size_invariance(specimen: SmallExperiment) -> Violation | str | 
     if not difference:
         return None
     with global_random_generators.use_alternative_seeds():
-        draws = not prepared.simulation.local.is_own and describe_bitwise_difference(
+        draws = not prepared.local.is_own and describe_bitwise_difference(
             specimen.expected, specimen.run(prepared)
         )
     return Violation(f"with one client in a block, {difference}", BY_KEYS if draws else BY_CLIENT)

@@ -84,7 +84,7 @@ def has_cross_example_dependence(prepared: PreparedExperiment) -> bool:
     That is not asked of a network that normalises by the batch even in evaluation: it means to.
     """
     network, data = prepared.network, prepared.setup.dataset
-    if not (prepared.simulation.local.is_own and has_user_network(prepared.simulation.model)):
+    if not (prepared.local.is_own and has_user_network(prepared.simulation.model)):
         return False  # other training has checked this
     if network.facts.uncalled or data.loss.of_network:
         return False

@@ -6,6 +6,7 @@ choose_device_and_backend.py    stage: chooses device, backend and block size
 settings_from_checkpoint.py     the choices that a resumed run takes from its checkpoint
 preparation_cache.py            shares data and checked networks among the trials of a sweep
 network_call_mode.py            falls back to plain copies of a network that the fast backends cannot train
+translate_torch_optimizer.py    finds raysim's optimisers that take the steps of a torch optimiser
 batch_norm_checks.py            checks that the experiment can update running statistics
 refuse_warmup_counters.py       rejects a network whose warm-up would never end
 detect_unbatched_optimizers.py  detects a user's optimiser that is correct only for one client at a time

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -23,7 +24,6 @@ from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.neural_network.train_eval_modes import layers_of_trained_blocks
 from raysim._clients.worker import share_initial_parameters
 from raysim._coordinator.preparation.build_client_networks import reject_added_state_tensors
-from raysim._coordinator.preparation.memory_checks import build_model_within_memory
 from raysim._coordinator.preparation.network_call_mode import (
     fall_back_to_plain_copies,
     initial_shared_state,
@@ -46,10 +46,15 @@ class BuiltNetwork(NamedTuple):
 
 
 def build_network(
-    sim: Simulation, dataset: Dataset, shards: Shards, resumed: ResumeChoices | None, found: ExtraStateTensors
+    sim: Simulation,
+    build: Callable[[], nn.Module],
+    dataset: Dataset,
+    shards: Shards,
+    resumed: ResumeChoices | None,
+    found: ExtraStateTensors,
 ) -> BuiltNetwork:
     """Build and check the network. ``found`` is what earlier attempts have added to its rows."""
-    given = build_model_within_memory(sim, dataset, shards)
+    given = build()
     check = lambda names: _copy_and_check(
         sim, with_layers_in_training_mode(given, names), dataset, shards, resumed, found
     )

@@ -112,7 +112,7 @@ def report_plain_copy_fallback(sim: Simulation, network: NetworkFunction, is_res
             "to clip. Change the network, or protect whole clients with a mechanism in Simulation.uplink."
         )
     if reason and reason != ASKED and not is_resumed:
-        how = "It is measured" if sim.local.is_own else "Clients train one after the other"
+        how = "It is measured" if sim.local.train else "Clients train one after the other"
         warnings.warn(
             f"{reason} {how} on plain copies of the model, with the backend 'own'.",
             PerformanceWarning,

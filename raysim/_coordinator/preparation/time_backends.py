@@ -38,7 +38,7 @@ def time_backends(
     )
     may_time = bool(of_run > PAYS * of_timing)
     # A user's optimiser may count its calls, and then a timing would change the run.
-    optimizer = SGD(lr=1.0) if contains_user_code(sim.local.optimizer) else None
+    optimizer = SGD(lr=1.0) if contains_user_code(prepared.local.optimizer) else None
     return worker_group.time_backends(
         TimingRequest(prepared.backends, plan, True, may_time, trials, optimizer)
     )

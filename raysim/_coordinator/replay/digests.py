@@ -16,8 +16,10 @@ from torch import Tensor, nn
 
 from raysim._clients.hardware import hardware_fingerprint, torch_settings
 from raysim._clients.neural_network.buffers_and_frozen_weights import ExtraStateTensors
+from raysim._coordinator.restart_on_changed_buffers import KEEPS_TORCH, NOTHING
 from raysim._core.user_code.dataset_digests import DatasetDigests
 from raysim._experiment import secret_noise
+from raysim._experiment.simulation import Simulation
 from raysim._experiment.storage import provenance
 
 if TYPE_CHECKING:
@@ -74,6 +76,8 @@ class RunDigests:
             **secret_noise.key_entry(prepared.simulation),
         }
         self._stored |= _digest_frozen_weights(prepared.setup.module)
+        if prepared.is_translated:
+            self._stored["translated"] = True
         state = prepared.network.facts.state
         if state and (state.unfrozen or state.averaged or state.plain):  # a late round may have found them
             self._stored["state"] = json.loads(json.dumps(dataclasses.asdict(state)))
@@ -124,9 +128,10 @@ class RunDigests:
             return [f"{checksum:08x}", *_norms(sample_S - origin_S)]
 
 
-def shared_state(digests: Digests | None) -> ExtraStateTensors:
+def shared_state(digests: Digests | None, simulation: Simulation) -> ExtraStateTensors:
     """Return the buffers and frozen weights that a run shared from its first round."""
-    return ExtraStateTensors.from_json((digests or {}).get("state")) or ExtraStateTensors()
+    stays = simulation.local.is_own and not (digests or {}).get("translated")
+    return ExtraStateTensors.from_json((digests or {}).get("state")) or (KEEPS_TORCH if stays else NOTHING)
 
 
 def _sample(x_P: Tensor) -> np.ndarray:

@@ -24,6 +24,7 @@ from raysim._coordinator.privacy.unprotected_settings import LOSSES_READ, epsilo
 from raysim._coordinator.rounds.add_byzantine_clients import AttackerParticipation
 from raysim._coordinator.rounds.candidate_losses import CandidateLossQuery
 from raysim._coordinator.rounds.weigh_workers_by_tokens import weigh_by_tokens
+from raysim._core.local_training_settings import fit_rule
 from raysim._core.plugin import ConfigError
 from raysim._core.server_state import Server
 from raysim._core.traits import get_component_trait
@@ -225,7 +226,7 @@ class RoundScheduler:
             return False
         prepared = self.prepared
         try:
-            prepared.simulation.rule.fit(prepared.shards.number, number, prepared.simulation.local)
+            fit_rule(prepared.simulation.rule, prepared.shards.number, number, prepared.simulation.local)
         except ConfigError:
             return False
         return True

@@ -37,7 +37,12 @@ def check_for_unused_settings(
     """Refuse rounds that bypass the user's training code or the running statistics, and warn of ignored settings."""
     sim = prepared.simulation
     took_gradients = clients.passed or clients.stepped
-    if sim.local.is_own and took_gradients and STEPS not in clients.reports:
+    equivalent = prepared.setup.equivalent
+    if (
+        (prepared.local.is_own or (equivalent and equivalent.counts_steps))
+        and took_gradients
+        and STEPS not in clients.reports
+    ):
         raise ConfigError(NOT_ON_ROWS)
     if not before.round and clients.passed and not clients.stepped:
         warn_of_unused_step_settings(sim, prepared.network.draws)
@@ -45,7 +50,7 @@ def check_for_unused_settings(
     if not took_gradients or after.round != min(2, sim.rounds):
         return
     uses_optimizer = any(work.trains or work.reads_optimizer for work in clients.works)
-    if prepared.channel.own_rule and not uses_optimizer and not is_plain(sim.local.optimizer):
+    if prepared.channel.own_rule and not uses_optimizer and not is_plain(prepared.local.optimizer):
         warnings.warn(
             ONLY_GRADIENTS.format(rule=type(sim.rule).__name__, optimizer=sim.local.optimizer),
             UnusedFieldWarning,

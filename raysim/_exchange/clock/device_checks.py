@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raysim._core.files.path_fields import paths_in_experiment
 from raysim._core.interfaces import RuleTraits
-from raysim._core.local_training_settings import Local
+from raysim._core.local_training_settings import Local, fit_rule
 from raysim._core.plugin import ConfigError
 from raysim._core.traits import get_component_trait
 from raysim._exchange.clock.base_classes import Waiting
@@ -111,7 +111,7 @@ def _check_elastic_ring_support(rule: RuleTraits, local: Local, clients: int) ->
             "Leave out one of the two, or use a rule that lets clients join, such as Averaging or DiLoCo."
         )
     try:
-        rule.fit(clients, max(1, clients - 1), local)
+        fit_rule(rule, clients, max(1, clients - 1), local)
     except ConfigError as error:
         raise ConfigError(
             f"Some devices fail or leave, but {name} cannot go on with fewer: {error}"
@@ -161,7 +161,7 @@ def _check_waiting_policy(
         )
     if waiting.most(cohort) < cohort:
         try:
-            rule.fit(clients, waiting.most(cohort), local)
+            fit_rule(rule, clients, waiting.most(cohort), local)
         except ConfigError as error:
             raise ConfigError(
                 f"With Simulation.waiting {name} only {waiting.most(cohort)} clients of a round are counted: {error}"

@@ -46,7 +46,7 @@ def examine(simulation: Simulation, here: bool) -> list[Diagnosis]:
     elif prepared.backend == "private":
         what += ": with clipped gradients of single examples, and noise"
     elif prepared.backend != "fused" and prepared.device == "cpu" and execution.precision != "bfloat16":
-        local = simulation.local
+        local = prepared.local
         failed = any(each.category is LoopWarning for each in caught)
         if reason := reason_to_avoid_fused(
             prepared.network, local, median_batch_size(prepared.shards, local)

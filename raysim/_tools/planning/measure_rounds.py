@@ -298,7 +298,7 @@ def _shorten_rounds(prepared: PreparedExperiment, flops: int) -> Simulation:
     if flops * _count_test_examples(prepared) > 2 * most and reads_tests:
         fewer = FewerTests(short.data, max(BATCH, int(most / flops)))
         short = short.replaced(data=fewer, evaluation=replace(short.evaluation, test_sets=()))
-    if short is prepared.simulation or short.local.is_own or short.local.privacy:
+    if short is prepared.simulation or prepared.local.is_own or short.local.privacy:
         return short
     return short.replaced(
         execution=replace(short.execution, form=prepared.backend)

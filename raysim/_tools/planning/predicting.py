@@ -28,6 +28,7 @@ from raysim._clients.hardware import gpu_memory
 from raysim._clients.rows.gossip_mixing import HALO
 from raysim._coordinator.preparation.memory_sizes import ByteSizes
 from raysim._core.interfaces import Aggregator, Topology
+from raysim._core.local_training_settings import fit_rule
 from raysim._core.plugin import ConfigError
 from raysim._core.traits import get_component_trait
 from raysim._exchange.channel.requests_and_replies import HEAVY, ROWS_LIMIT
@@ -165,7 +166,7 @@ def predict_run(
     if clients < 1:
         raise ConfigError(f"There must be at least one client, got --clients {clients}.")
     cohort = simulation.cohort_size(clients)
-    simulation.rule.fit(clients, cohort, simulation.local)
+    fit_rule(simulation.rule, clients, cohort, simulation.local)
     simulation.selection.fit(clients, cohort)
     per_node = per_node or actors_per_node(simulation, cluster)
     device = "cuda" if cluster.worker.gpus else "cpu"

@@ -37,7 +37,7 @@ def test_as_a_loader_for_each_client(form, accumulate):
         local=rs.Local(optimizer, steps=2, batch_size=4, shuffle=False, accumulate=accumulate),
         cohort=3,
         rounds=6,
-        execution=rs.Execution(form="auto" if form == "own" else form, block=2),
+        execution=rs.Execution(form=form, block=2),
     )
     loaders, ready = [itertools.cycle(DataLoader(own, 4 * accumulate)) for own in sets], prepare(simulation)
     for round in range(6):

@@ -19,7 +19,7 @@ def of(sim, as_function):
     else:
         make = functools.partial(torch.optim.Adam, lr=given.lr, eps=given.eps)
     if not as_function:
-        return sim.replaced(local=replace(local, optimizer=make))
+        return sim.replaced(local=replace(local, optimizer=make)).replaced({"execution.form": "own"})
     loss = sim.load()[0].loss
 
     def train(model, loader, client):

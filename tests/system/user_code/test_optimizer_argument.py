@@ -69,7 +69,7 @@ def test_what_does_not_fit_names_the_cure(fields, words):
 
 def test_a_rule_that_counts_steps_is_refused():
     local = rs.Local(functools.partial(torch.optim.SGD, lr=0.1), train=with_optimizer, **WORK)
-    with pytest.raises(rs.ConfigError, match=r"without Local\.scheduler or Local\.train"):
+    with pytest.raises(rs.ConfigError, match=r"without Local\.train"):
         experiment(local, rule=rs.rules.Scaffold()).run(None)
 
 

@@ -22,19 +22,19 @@ WAYS = {
     "class": {"optimizer": functools.partial(torch.optim.SGD, lr=0.1)},
     "function": {"optimizer": lambda model: torch.optim.SGD(model.parameters(), 0.1)},
     "scheduler": {"optimizer": functools.partial(torch.optim.SGD, lr=0.2), "scheduler": HALF},
+    "own": {"optimizer": functools.partial(torch.optim.SGD, lr=0.2), "scheduler": HALF},
     "train": {"train": sgd},
     "argument": {"train": with_optimizer, "optimizer": functools.partial(torch.optim.SGD, lr=0.1)},
 }
 
 
 REFUSING = {
-    "train argument": "FedGen FedLC FedMD FedProto FedRep MOON",
-    "function train": "SlowMo",
-    "function scheduler train argument": "FedNova MimeLite QFedAvg Scaffnew Scaffold",
-    "class function scheduler train argument": "APFL AsyncSGD DeMo ExactDiffusion FedRoD GradAlign "
-    "GradientTracking MajorityVote PFedMe PerFedAvg "
-    "SequentialGradAlign",
-    "raysim class function scheduler train argument": "DESLOC EAMSGD SharedStep StreamingDiLoCo",
+    "train argument": "FedGen FedLC FedMD FedNova FedProto FedRep MOON QFedAvg Scaffnew Scaffold",
+    "train": "SlowMo",
+    "own train argument": "APFL FedRoD MimeLite PFedMe PerFedAvg SequentialGradAlign",
+    "class function scheduler own train argument": "AsyncSGD DeMo ExactDiffusion GradAlign GradientTracking "
+    "MajorityVote",
+    "raysim class function scheduler own train argument": "DESLOC EAMSGD SharedStep StreamingDiLoCo",
 }
 """The rules by the ways that they refuse. The last ones do not train with plain SGD in this experiment at all."""
 REFUSED = {name: ways for ways, names in REFUSING.items() for name in names.split()}
@@ -57,7 +57,8 @@ def test_a_rule_gives_the_same_result_or_refuses(name):
     results, refused = {}, []
     for way, code in ({"raysim": {"optimizer": rs.optimizers.SGD(0.1)}} | WAYS).items():
         try:
-            results[way] = ragged(rule, rs.Local(**code, **fields), rounds=3).run(None)
+            sim = ragged(rule, rs.Local(**code, **fields), rounds=3)
+            results[way] = sim.replaced({"execution.form": "own"} if way == "own" else {}).run(None)
         except rs.ConfigError:
             refused.append(way)
     for way, result in results.items():

@@ -257,7 +257,6 @@ def test_mistakes_are_explained(fields, words):
 @pytest.mark.parametrize(
     ("change", "words"),
     [
-        ("execution.form=stacked", "one client after the other"),
         ("rule={name: Averaging, server: {name: torch.optim:Adam}}", "only clients can use"),
         ("local.scheduler=StepLR", "import path of a class of torch.optim.lr_scheduler"),
         ("local.optimizer={name: torch.nn:Linear}", "a class of torch.optim"),
@@ -267,6 +266,11 @@ def test_mistakes_are_explained(fields, words):
 def test_mistakes_in_a_file_are_explained(change, words):
     with pytest.raises(rs.ConfigError, match=words):
         rs.Simulation.from_yaml(YAML, [change]).run(None)
+
+
+def test_a_fast_backend_refuses_settings_that_only_torch_has():
+    with pytest.raises(rs.ConfigError, match="one client after the other"):
+        rs.Simulation.from_yaml(YAML, ["execution.form=stacked", "local.optimizer.amsgrad=true"]).run(None)
 
 
 @pytest.mark.slow
