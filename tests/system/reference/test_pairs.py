@@ -67,6 +67,8 @@ def assert_as_the_plain_simulator(choice, in_plain_copies=False):
     sims, plain = [experiment(choice)], experiment({**choice, "form": "looped"})
     if in_plain_copies:
         sims.append(plain.replaced({"execution.form": "own"}))
+    if choice["form"] == "torch.optim":  # also by raysim's optimisers
+        sims.append(sims[0].replaced({"execution.form": "auto"}))
     if choice["form"] == "function":  # it gets a new loader in each round, also if its worker lasts
         plain = plain.replaced({"local.shuffle": True})
     results, reference = [sim.run(None) for sim in sims], Simulator(plain).run()
