@@ -93,7 +93,8 @@ class RayWorkerGroup:
         """Start the actors; see ``ActorPool.of``."""
         guard = None
         if code_snapshot.job_has_user_code():
-            code = [setup.local, setup.module, setup.dataset.loss]
+            rates = setup.equivalent and setup.equivalent.rates
+            code = [rates.local if rates else setup.local, setup.module, setup.dataset.loss]
             guard = StaleVariableGuard(code, code_snapshot.current_sources())
         return cls(setup, ActorPool.of(setup, placement, tell, reserved), guard)
 
