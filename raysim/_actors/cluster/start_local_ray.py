@@ -79,7 +79,7 @@ def start(cpus: int = 1, imports: Sequence[str] = ()) -> None:
         "num_gpus": gpus,
         "object_store_memory": object_store_bytes(),
     }
-    with _skip_monitor_processes(), _import_while_agents_start(imports):
+    with _save_start_up_time(imports):
         _start_with_retries(resources | _temp_dir_options() | quiet)
     make_node_use_sigkill(ray_internals.global_node)
     _started.append(ray.get_runtime_context().gcs_address)
@@ -93,23 +93,26 @@ def _shut_down() -> None:
 
 
 @contextmanager
-def _skip_monitor_processes() -> Iterator[None]:
-    """A Ray that starts within this context has no processes for autoscaling and for forwarding logs."""
+def _save_start_up_time(modules: Sequence[str]) -> Iterator[None]:
+    """A Ray that starts within this context has no processes for autoscaling and for forwarding logs.
+
+    The modules are imported in the seconds in which ``ray.init`` would only poll its new raylet. A thread cannot do
+    this safely, since Ray forks and imports too. A Ray that lacks one of these private names only starts more slowly.
+    """
     steps = ["start_monitor", "start_log_monitor"]
     # Ray would import the packages of ray[default] only to see that they are installed.
     if all(map(importlib.util.find_spec, ("aiohttp_cors", "opencensus"))):
         steps.append("dashboard_error")
     with ExitStack() as stack:
         for step in steps:
-            stack.enter_context(ray_internals.NAMES.replace(step, lambda *_: None))
+            with suppress(ImportError):
+                stack.enter_context(ray_internals.NAMES.replace(step, lambda *_: None))
+        with suppress(ImportError):
+            stack.enter_context(_import_after_raylet_start(modules))
         yield
 
 
-def _import_while_agents_start(modules: Sequence[str]) -> AbstractContextManager[None]:
-    """Import modules in the seconds in which ``ray.init`` would only poll its new raylet.
-
-    A thread cannot do this safely, since Ray forks and imports too.
-    """
+def _import_after_raylet_start(modules: Sequence[str]) -> AbstractContextManager[None]:
     start_raylet = ray_internals.start_raylet
 
     def start_and_import(*arguments: Any, **named: Any) -> None:

@@ -11,7 +11,7 @@ import pytest
 import ray
 from ray._private import services
 
-from raysim._actors.cluster import start_local_ray
+from raysim._actors.cluster import ray_internals, start_local_ray
 from raysim._core.plugin import ConfigError
 from tests.support.processes import alive
 from tests.support.shared_ray import start_shared_ray
@@ -88,3 +88,18 @@ def test_the_last_failure_is_explained(monkeypatch):
     logs = str(caught.value).partition("logs are in ")[2].split()[0].rstrip(".")
     assert Path(logs).is_dir()
     assert not ray.is_initialized()
+
+
+def test_ray_starts_without_the_private_names_that_only_save_time(monkeypatch):
+    for name in ("start_log_monitor", "dashboard_error", "start_raylet"):
+        monkeypatch.setitem(ray_internals.NAMES.paths, name, "ray:gone")
+    start_local_ray.start()
+    assert ray.get(ray.remote(lambda: os.getpid()).remote()) != os.getpid()
+
+
+@pytest.mark.parametrize("name", ["ENABLE_CLUSTER", "start_api_server"])
+def test_ray_does_not_start_without_the_private_names_that_keep_it_on_this_machine(name, monkeypatch):
+    monkeypatch.setitem(ray_internals.NAMES.paths, name, "ray:gone")
+    monkeypatch.setattr(ray, "init", lambda **_: pytest.fail("Ray was started"))
+    with pytest.raises(ImportError, match=r"raysim needs ray\.gone"):
+        start_local_ray.start()
