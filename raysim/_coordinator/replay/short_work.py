@@ -29,6 +29,7 @@ from raysim._core.user_code.record_comparison import REPLAY
 from raysim._core.user_code.variable_snapshot import Snapshot
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
+from raysim.data import Arrays
 
 T = TypeVar("T")
 MOST = 4  # experiments of a job, each with other components of the user's
@@ -108,7 +109,10 @@ def _refuse_children() -> Iterator[None]:
 
 
 def _save_variables(simulation: Simulation) -> Snapshot:
-    return Snapshot([each for part in config.own_parts(simulation) for each in (part.thing, part.instance)])
+    """The examples in ``Arrays`` need no saving, which would take seconds: a run gets copies of them."""
+    copied = ("data.x_", "data.y_") if type(simulation.data) is Arrays else ()
+    parts = (part for part in config.own_parts(simulation) if not part.where.startswith(copied))
+    return Snapshot([each for part in parts for each in (part.thing, part.instance)])
 
 
 def _acts_outside(simulation: Simulation) -> bool:

@@ -1,9 +1,12 @@
 """What the program has set in an installed package, other processes lack. That never changes a result in silence."""
 
+import numpy as np
 import pytest
 import ray
+import torch
 
 import raysim as rs
+from raysim._coordinator.replay.short_work import do_short_work
 from tests.coordinator.replay.replayed_experiments import at_end, experiment
 from tests.jobs.machines import force_local_workers
 
@@ -63,3 +66,24 @@ def ramped_on_actors(project, text):
 def test_actors_do_not_train_with_a_variable_that_the_server_has_changed(project):
     with pytest.raises(rs.ConfigError, match=r"changed .*STRENGTH.*Pass the value"):
         ramped_on_actors(project, RULE.format("torch.zeros(())", "", "STRENGTH.add_(0.5)")).run(None)
+
+
+class Overwriting(rs.parts.Partition):
+    def split(self, data, seed):
+        data.x_train[:] = 0.5
+        data.y_train[0] = 1
+        return np.array_split(np.arange(len(data.y_train)), 4)
+
+
+def test_short_work_changes_none_of_the_programs_examples():
+    x, y = np.zeros((40, 3), np.float32), np.arange(40) % 2
+    simulation = rs.Simulation(
+        data=rs.data.Arrays(x[:32], y[:32], x[32:] + 1, y[32:]),
+        partition=Overwriting(),
+        model=torch.nn.Linear(3, 2),
+        local=rs.Local(rs.optimizers.SGD(0.1), steps=2),
+        rounds=1,
+    )
+    assert do_short_work([simulation])
+    assert not simulation.data.x_train.any()
+    assert simulation.data.y_train[0] == 0
