@@ -41,6 +41,7 @@ class Pickler(ray.cloudpickle.CloudPickler):
         file: gets the pickle.
         apart: tensors that travel beside it.
         find_place: returns where the receiver has an object in its modules, if it does.
+        buffer_callback: as for ``pickle.Pickler``.
     """
 
     def __init__(
@@ -48,8 +49,9 @@ class Pickler(ray.cloudpickle.CloudPickler):
         file: Any,
         apart: dict[tuple[Any, ...], Tensor],
         find_place: Callable[[Any], Place | None] | None = None,
+        buffer_callback: Callable[[pickle.PickleBuffer], object] | None = None,
     ) -> None:
-        super().__init__(file, pickle.HIGHEST_PROTOCOL)
+        super().__init__(file, pickle.HIGHEST_PROTOCOL, buffer_callback)
         self.find_place = find_place
         self.apart = apart
         self.storages: dict[tuple[int, torch.dtype], Tensor] = {}

@@ -498,9 +498,11 @@ class _PortablePayload:
 
     def __reduce__(self) -> tuple[Any, ...]:
         file = io.BytesIO()
-        Pickler(file, self.apart, code_snapshot.variable_path_finder()).dump(self.value)
+        large: list[np.ndarray] = []  # inside the pickle, a data set would be copied three more times
+        stays_inside = lambda buffer: buffer.raw().nbytes < SIDE or large.append(np.asarray(buffer.raw()))
+        Pickler(file, self.apart, code_snapshot.variable_path_finder(), stays_inside).dump(self.value)
         arrays = {key: t.view(-1).view(torch.uint8).numpy() for key, t in self.apart.items()}
-        return _unpickle_payload, (tuple(import_paths.added), file.getvalue(), arrays, self.read_only)
+        return _unpickle_payload, (tuple(import_paths.added), file.getvalue(), large, arrays, self.read_only)
 
 
 class _Unpickler(pickle.Unpickler):
@@ -512,9 +514,14 @@ class _Unpickler(pickle.Unpickler):
 
 
 def _unpickle_payload(
-    folders: tuple[str, ...], pickled: bytes, arrays: dict[tuple[Any, ...], np.ndarray], read_only: bool
+    folders: tuple[str, ...],
+    pickled: bytes,
+    large: list[np.ndarray],
+    arrays: dict[tuple[Any, ...], np.ndarray],
+    read_only: bool,
 ) -> Any:
-    unpickler, adopt = _Unpickler(io.BytesIO(pickled)), align_tensor if read_only else Tensor.clone
+    unpickler = _Unpickler(io.BytesIO(pickled), buffers=map(np.copy, large))
+    adopt = align_tensor if read_only else Tensor.clone
     unpickler.apart = {p: adopt(as_tensor(a)).view(p[1]).as_strided(*p[2:]) for p, a in arrays.items()}
     import_paths.prepend_to_sys_path(folders)
     try:

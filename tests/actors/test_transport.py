@@ -1,6 +1,7 @@
 """How calls and arrays reach client actors: by a line on this machine, else by Ray, always with the same results."""
 
 import os
+import pickle
 import signal
 import subprocess
 import sys
@@ -208,3 +209,20 @@ def test_networks_of_transformers_arrive_in_a_process_without_its_modules(tmp_pa
         [sys.executable, "-c", read, tmp_path / "net"], capture_output=True, text=True, check=True
     )
     assert done.stdout.split()[-1] == "GPT2LMHeadModel"
+
+
+@pytest.mark.parametrize("protocol", [4, 5])
+def test_large_arrays_arrive_as_writable_copies_in_their_layout(protocol):
+    rows = np.arange(transport.SIDE // 2, dtype=np.float32).reshape(-1, 4)
+    given = [rows, np.arange(3), np.asfortranarray(rows + 1), rows[::2], rows]
+    buffers = []
+    beside = buffers.append if protocol == 5 else None
+    pickled = pickle.dumps(transport.wrap_for_ray(given, always=True), protocol, buffer_callback=beside)
+    found = pickle.loads(pickled, buffers=[each.toreadonly() for each in map(memoryview, buffers)])
+    assert len(buffers) == (2 if beside else 0)
+    assert found[0] is found[-1]
+    assert found[2].flags.f_contiguous
+    for new, old in zip(found, given, strict=True):
+        assert np.array_equal(new, old)
+        assert new.flags.writeable
+        assert not np.shares_memory(new, old)
