@@ -272,14 +272,14 @@ def _unsent_value_signature(value: Any) -> str:
 
 def _group_by_shared_objects(digests: dict[Place, _Digest]) -> list[list[Place]]:
     """Return the variables in groups that have no object in common."""
-    from scipy.cluster.hierarchy import DisjointSet  # slow to import, and receivers do not need it
-
-    sets = DisjointSet(digests)
+    group_of = {place: [place] for place in digests}  # SciPy's DisjointSet takes half a second to import
     first: dict[int, Place] = {}
     for place, digest in digests.items():
         for other in {first.setdefault(number, place) for number in digest.objects}:
-            sets.merge(place, other)
-    return [sorted(places, key=len) for places in sets.subsets()]
+            if (joining := group_of[place]) is not (group := group_of[other]):
+                group += joining
+                group_of |= dict.fromkeys(joining, group)
+    return [sorted(group, key=len) for place, group in group_of.items() if place == group[0]]
 
 
 # ---- pickles ---------------------------------------------------------------------------------------------------------
