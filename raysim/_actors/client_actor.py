@@ -8,6 +8,7 @@ from raysim._core.machine.fast_imports import preload
 preload("raysim._exchange.channel.run_client_function", "raysim.rules")
 
 import functools
+import importlib
 import operator
 import os
 import pickle
@@ -151,6 +152,10 @@ class ClientActor:
         names = ("x_train", "y_train", "x_test", "y_test")
         dataset = replace(setup.dataset, **dict(zip(names, arrays, strict=True)))
         self.worker = ClientWorker(replace(setup, dataset=dataset), "cuda" if fraction > 0 else "cpu")
+        if (
+            self.worker.backend_name == "fused"
+        ):  # or one actor would load it for the audit, and the others later
+            importlib.import_module("raysim._clients.numba_kernels.network_program")
         if 4 * self.worker.network.P >= mmap_tensor_pool.LARGE:
             release_freed_memory()
         mmap_tensor_pool.set_vector_caching(True)
