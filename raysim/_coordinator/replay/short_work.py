@@ -135,6 +135,8 @@ def _count_data_bytes(simulation: Simulation) -> int:
 
 def _prepare_small_copy(simulation: Simulation, variables: Snapshot) -> Callable[[int], Observed]:
     """Return a function that runs the copy from a start; see ``perturb_initial_model``."""
+    if simulation.execution.form == "auto" and not simulation.local.is_own:  # "fused" takes a second to load
+        simulation = simulation.replaced({"execution.form": "loop"})
     specimen = SmallExperiment.of(simulation, variables, QUICK)
     train = specimen.runner(specimen.prepared, {MODEL, "the metric train_loss"}.__contains__)
 
