@@ -32,6 +32,7 @@ def compute_stack_gradients(
         loss_C, *after = losses(state)
         found = torch.autograd.grad(loss_C.sum(), trained, allow_unused=True)
     network.unused = [name for name, gradient in zip(network.columns, found, strict=True) if gradient is None]
+    network.has_had_unused |= bool(network.unused)
     gradients = [
         part.new_zeros(part.shape) if g is None else g for part, g in zip(trained, found, strict=True)
     ]

@@ -254,8 +254,8 @@ class NetworkFunction:
         self.columns = {name: slice(a, b) for name, (a, b) in zip(trained, ends, strict=False)}
         """The columns of each trainable parameter."""
         self.unused: Sequence[str] = ()
-        self.has_had_unused = False  # in any gradient so far
         """The parameters that got no gradient in the last call of ``gradient``."""
+        self.has_had_unused = False  # in any gradient so far
         # The number of columns at the end of a row that hold running statistics:
         self.statistics = sum(self.sizes[len(trained) :])
         self.chain = None if facts.uncalled or facts.inputs else find_linear_chain(self.module, loss, inputs)

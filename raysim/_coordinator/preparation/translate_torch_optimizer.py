@@ -10,13 +10,13 @@ from typing import Any
 
 import torch
 from torch import nn, optim
-from torch.optim.optimizer import _global_optimizer_post_hooks, _global_optimizer_pre_hooks
 
 from raysim._clients.hardware.global_random_generators import seed_generators_inside
 from raysim._clients.neural_network.copy_network import deep_copy
 from raysim._clients.user_training.listed_rates import Equivalent, ListedRates, TorchSettings, has_hooks
 from raysim._core.layer_settings import Layers
 from raysim._core.local_training_settings import Local
+from raysim._core.machine import torch_internals
 from raysim._core.optimizer_interface import Optimizer
 from raysim._core.plugin import Schedule
 from raysim._core.user_training_components import OwnOptimizer
@@ -44,7 +44,7 @@ def translate(local: Local, network: Callable[[], nn.Module], steps: int) -> Equ
         network: returns the network, which stays unchanged.
         steps: local steps of some client, for which the scheduler is tried.
     """
-    if not may_translate(local) or _global_optimizer_pre_hooks or _global_optimizer_post_hooks:
+    if not may_translate(local) or torch_internals.hooks_before_steps or torch_internals.hooks_after_steps:
         return None
     try:
         # A function must give the same at other weights and with other random numbers.

@@ -17,6 +17,8 @@ _PATHS = {
     "current_mode": "torch.overrides:_get_current_function_mode",
     "get_cpp_compiler": "torch._inductor.cpp_builder:get_cpp_compiler",
     "get_precision": "torch._C:_get_fp32_precision_getter",
+    "hooks_after_steps": "torch.optim.optimizer:_global_optimizer_post_hooks",
+    "hooks_before_steps": "torch.optim.optimizer:_global_optimizer_pre_hooks",
     "inject_class": "torch.nn.utils.parametrize:_inject_new_class",
     "inject_property": "torch.nn.utils.parametrize:_inject_property",
     "is_batched": "torch._C._functorch:is_batchedtensor",

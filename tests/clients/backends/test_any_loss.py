@@ -286,3 +286,16 @@ def test_other_tasks_equal_the_loop(name, rule, by_torch):
     expected = simulation("perceptron", backend="loop", rule=rule).replaced(**fields).run(None)
     assert_equal(simulation("perceptron", rule=rule).replaced(**fields), expected.model().state_dict())
     assert not by_torch
+
+
+@pytest.mark.filterwarnings("ignore:Some steps leave a parameter")
+@pytest.mark.parametrize("backend", ["auto", "fused"])
+@pytest.mark.parametrize("loss", [distilled, unusual_in_a_last_batch])
+def test_torchs_adam_skips_a_head_that_a_loss_leaves_out(loss, backend):
+    adam = lambda weights: torch.optim.Adam(weights, 0.01, eps=1e-3)
+    sim = simulation("perceptron", adam, backend=backend, rule=WithLoss(loss))
+    if backend == "fused" and loss is not distilled:
+        with pytest.raises(rs.ConfigError, match="one client after the other"):
+            sim.run(None)
+    else:
+        assert_equal(sim, plain("perceptron", loss, adam))
