@@ -292,7 +292,7 @@ def test_other_tasks_equal_the_loop(name, rule, by_torch):
 @pytest.mark.parametrize("backend", ["auto", "fused"])
 @pytest.mark.parametrize("loss", [distilled, unusual_in_a_last_batch])
 def test_torchs_adam_skips_a_head_that_a_loss_leaves_out(loss, backend):
-    adam = lambda weights: torch.optim.Adam(weights, 0.01, eps=1e-3)
+    adam = lambda params: torch.optim.Adam(params, 0.01, eps=1e-3)
     sim = simulation("perceptron", adam, backend=backend, rule=WithLoss(loss))
     if backend == "fused" and loss is not distilled:
         with pytest.raises(rs.ConfigError, match="one client after the other"):
