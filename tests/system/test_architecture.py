@@ -179,6 +179,8 @@ def test_private_names_stay_in_their_file():
             "_backward_hooks",
             "_post_accumulate_grad_hooks",
             "_forward_hooks",
+            "_optimizer_step_pre_hooks",
+            "_optimizer_step_post_hooks",
         }  # torch has no public ones
         own |= {
             "_forward_pre_hooks",

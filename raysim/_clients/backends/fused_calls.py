@@ -99,8 +99,9 @@ class KernelSteps(NamedTuple):
             np.zeros((1, 0), np.float32), np.zeros(1, np.int64), np.zeros((0, 0), np.float32)
         )
         index_CB = np.zeros((len(size_C), size_C.max()), np.int64)
-        steps = cls.single(none, index_CB, size_C.reshape(-1, 1), np.empty((0, 0, 0), np.int64))
-        return steps._replace(memory_C=memory_C)
+        C, no_keys = len(size_C), np.empty((0, 0, 0), np.int64)
+        parts = [((0, C), none, index_CB[None])]
+        return cls(size_C.reshape(C, 1), np.ones(C, np.int64), no_keys, parts, memory_C=memory_C)
 
 
 def take_steps(

@@ -18,8 +18,9 @@ from raysim._clients.backend_choice import median_batch_size
 from raysim._clients.backends.fused_choice import STAGES, STEP
 from raysim._clients.neural_network.buffers_and_frozen_weights import NeedsPlainCopies
 from raysim._clients.optimizer_formulas import as_sgd_formula, has_valid_shortcut
+from raysim._clients.user_training.listed_rates import DIFFERS
 from raysim._coordinator.audit.audit_on_worker import AuditRequest
-from raysim._coordinator.audit.compare_optimizer import find_optimizer_fault
+from raysim._coordinator.audit.compare_optimizer import takes_torchs_steps
 from raysim._coordinator.prepare import PreparedExperiment
 from raysim._core import streams
 from raysim._core.plugin import ConfigError
@@ -68,12 +69,8 @@ class Auditor:
         """
         if not self._active or server.round == self._done:
             return
-        rounds, round = self._prepared.simulation.rounds, server.round
-        is_due = self._prepared.is_translated and (
-            round.bit_count() <= 1 or round == rounds
-        )  # it costs little
-        if is_due and (fault := find_optimizer_fault(self._prepared, min(round, max(0, rounds - 1)))):
-            raise NeedsPlainCopies.because(fault, None)
+        if self._prepared.is_translated and not self._follows_torch(server.round):
+            raise NeedsPlainCopies.because(DIFFERS, None)
         if (0 if anyway else server.round) not in self._audited_rounds:
             return
         server.fetch_model()
@@ -90,6 +87,21 @@ class Auditor:
         if not facts.keeps_form:
             raise NeedsPlainCopies.because(fault, facts.state)
         raise ConfigError(KEEPS_FORM.format(fault))
+
+    def _follows_torch(self, round: int) -> bool:
+        """Audit the stand-in for a torch optimiser. That costs little, so it is due after rounds 0, 1, 2, 4, ..."""
+        prepared, sim = self._prepared, self._prepared.simulation
+        equivalent = prepared.setup.equivalent
+        assert equivalent is not None
+        if round.bit_count() > 1 and round != sim.rounds:
+            return True
+        round = min(round, max(0, sim.rounds - 1))
+        if round and not prepared.large:  # the user's function may read a variable that has changed
+            again = prepared.with_simulation(sim).setup.equivalent
+            if again is None or again.local != equivalent.local:
+                return False
+        steps = int(sim.local.steps_of(prepared.shards.sizes_N).max())
+        return takes_torchs_steps(sim.local, equivalent, round, steps)
 
     @functools.cached_property
     def _audited_rounds(self) -> list[int]:

@@ -9,22 +9,15 @@ from torch import nn
 from raysim._clients.hardware.global_random_generators import seed_generators_inside
 from raysim._clients.user_training.client_context import Client
 from raysim._clients.user_training.kept_optimizer import Made, OptimizerKeeper, take_step
-from raysim._clients.user_training.listed_rates import DIFFERS
+from raysim._clients.user_training.listed_rates import Equivalent
 from raysim._coordinator.preparation.translate_torch_optimizer import optimizers_of
-from raysim._coordinator.prepare import PreparedExperiment
+from raysim._core.local_training_settings import Local
 
 STEPS = 8
 
 
-def find_optimizer_fault(prepared: PreparedExperiment, round: int) -> str:
-    """Return a sentence if the first steps of the largest client in a round are not torch's; else ""."""
-    local, equivalent = prepared.simulation.local, prepared.setup.equivalent
-    assert equivalent is not None
-    if round and not prepared.large:  # the user's function may read a variable that has changed
-        again = prepared.with_simulation(prepared.simulation).setup.equivalent
-        if again is None or again.local != equivalent.local:
-            return DIFFERS
-    steps = int(local.steps_of(prepared.shards.sizes_N).max())
+def takes_torchs_steps(local: Local, equivalent: Equivalent, round: int, steps: int) -> bool:
+    """Return whether the first steps of a client with so many in a round are those of the optimiser in ``local``."""
     optimizer, scheduler = equivalent.settings.stand_in(), None
     own = optimizers_of(equivalent.settings)
     with seed_generators_inside("audit", starts_cuda=False), torch.no_grad():
@@ -47,4 +40,4 @@ def find_optimizer_fault(prepared: PreparedExperiment, round: int) -> str:
             if scheduler is not None:
                 take_step(scheduler)
         found, expected = torch.cat(rows).numpy(), torch.stack(parameters).numpy()
-    return "" if np.allclose(found, expected, 1e-4, 1e-8, equal_nan=True) else DIFFERS
+    return np.allclose(found, expected, 1e-4, 1e-8, equal_nan=True)

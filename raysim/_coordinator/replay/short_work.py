@@ -23,13 +23,13 @@ from raysim._coordinator.invariants.compare_runs import MODEL, Observed, describ
 from raysim._coordinator.invariants.small_experiment import METHOD, SmallExperiment, suppress_side_effects
 from raysim._coordinator.replay.digests import SAMPLE
 from raysim._coordinator.worker_group import LocalWorkerGroup
+from raysim._core.common.ownership import is_built_in
 from raysim._core.files import job_input_cache, path_fields
 from raysim._core.user_code import import_paths
 from raysim._core.user_code.record_comparison import REPLAY
 from raysim._core.user_code.variable_snapshot import Snapshot
 from raysim._experiment import config
 from raysim._experiment.simulation import Simulation
-from raysim.data import Arrays
 
 T = TypeVar("T")
 MOST = 4  # experiments of a job, each with other components of the user's
@@ -110,7 +110,7 @@ def _refuse_children() -> Iterator[None]:
 
 def _save_variables(simulation: Simulation) -> Snapshot:
     """The examples in ``Arrays`` need no saving, which would take seconds: a run gets copies of them."""
-    copied = ("data.x_", "data.y_") if type(simulation.data) is Arrays else ()
+    copied = ("data.x_", "data.y_") if is_built_in(simulation.data) else ()
     parts = (part for part in config.own_parts(simulation) if not part.where.startswith(copied))
     return Snapshot([each for part in parts for each in (part.thing, part.instance)])
 

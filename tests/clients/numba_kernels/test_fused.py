@@ -327,7 +327,7 @@ def test_summed_steps_have_the_same_bits_on_disk_and_after_an_interruption(tmp_p
 
 
 def test_auto_chooses_it_sooner_for_rules_that_do_not_wait():
-    fields = {"model": rs.models.MLP(hidden=(2000,)), "local": rs.Local(SGD(lr=0.1), steps=1), "cohort": None}
+    fields = {"model": rs.models.MLP(hidden=(500,)), "local": rs.Local(SGD(lr=0.1), steps=1), "cohort": None}
     forms = [
         prepare(digits(rule=rule, **fields)).backend for rule in (rs.rules.Averaging(), rs.rules.FedBuff())
     ]

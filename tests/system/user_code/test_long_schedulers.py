@@ -10,25 +10,11 @@ from torch.optim import lr_scheduler
 
 import raysim as rs
 from tests.support.experiments import same
+from tests.system.user_code.schedulers import LONG, ROUNDS, SHORT, STEPS
 from tests.system.user_code.usual import experiment, with_optimizer
 
 pytestmark = pytest.mark.slow
 
-STEPS, ROUNDS = 2, 4
-LONG = {
-    "warm-up": lambda o: lr_scheduler.LinearLR(o, 0.1, total_iters=5),
-    "milestone at a round's end": lambda o: lr_scheduler.MultiStepLR(o, [STEPS]),
-    "cycle with momentum": lambda o: lr_scheduler.OneCycleLR(o, 0.1, total_steps=STEPS * ROUNDS),
-    "endless": lambda o: lr_scheduler.ExponentialLR(o, 0.5),
-    "stages": lambda o: lr_scheduler.SequentialLR(
-        o, [lr_scheduler.LinearLR(o, total_iters=1), lr_scheduler.CosineAnnealingLR(o, 7)], [1]
-    ),
-}
-SHORT = {
-    "cycle": lambda o: lr_scheduler.OneCycleLR(o, 0.1, total_steps=STEPS, pct_start=0.1),
-    "down to zero": lambda o: lr_scheduler.LambdaLR(o, lambda step: 1 - step / STEPS),
-    "by the client": lambda o, client=None: lr_scheduler.LambdaLR(o, lambda step: 1 / (1 + step)),
-}
 SEEN = collections.defaultdict(set)
 
 

@@ -11,6 +11,7 @@ from torch.optim import lr_scheduler
 
 import raysim as rs
 from tests.support.experiments import same
+from tests.system.user_code.schedulers import SCHEDULERS, loop
 from tests.system.user_code.usual import assert_close, by_hand, experiment, groups, with_optimizer
 
 OPTIMIZERS = {
@@ -24,38 +25,6 @@ OPTIMIZERS = {
     "ASGD": lambda model: optim.ASGD(model.parameters()),
     "head alone": lambda model: optim.Adam(model[-1].parameters()),
 }
-SCHEDULERS = {
-    "OneCycle": lambda optimizer: lr_scheduler.OneCycleLR(optimizer, 0.01, total_steps=100),
-    "MultiStep": lambda optimizer: lr_scheduler.MultiStepLR(optimizer, [3, 20], 0.5),
-    "Lambda": lambda optimizer: lr_scheduler.LambdaLR(optimizer, lambda step: 1 / (1 + step)),
-    "Sequential": lambda optimizer: lr_scheduler.SequentialLR(
-        optimizer,
-        [lr_scheduler.LinearLR(optimizer, total_iters=4), lr_scheduler.CosineAnnealingLR(optimizer, 50)],
-        [4],
-    ),
-}
-
-
-def loop(make, schedule=None, keep=False, term=None):
-    kept = {}
-
-    def train(model, batches, client):
-        if not keep or client not in kept:
-            kept[client] = (optimizer := make(model)), schedule and schedule(optimizer)
-        (optimizer, scheduler), start = kept[client], [p.detach().clone() for p in model.parameters()]
-        for x, y in batches:
-
-            def closure(x=x, y=y):
-                model.zero_grad()
-                loss = F.cross_entropy(model(x), y) + (term(model, start) if term else 0)
-                loss.backward()
-                return loss
-
-            optimizer.step(closure)
-            if scheduler:
-                scheduler.step()
-
-    return train
 
 
 @pytest.mark.slow

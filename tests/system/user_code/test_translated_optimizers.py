@@ -13,8 +13,7 @@ import raysim as rs
 from raysim._coordinator.prepare import prepare
 from tests.support.experiments import same
 from tests.support.invariants import assert_same_everywhere
-from tests.system.user_code.test_long_schedulers import LONG, SHORT
-from tests.system.user_code.test_torch_optimizers import SCHEDULERS, loop
+from tests.system.user_code.schedulers import LONG, SCHEDULERS, SHORT, loop
 from tests.system.user_code.usual import assert_close, batches, by_hand, experiment, groups, net
 from tuning.vectorised.population import Population
 
