@@ -260,11 +260,7 @@ class AnyLoss(Backend):
         network, A = self.network, len(group.clients)
 
         def frozen(_: object, x_P: Tensor) -> FusedNet:
-            x_AP = group.of_all(x_P)
-            is_shared = x_AP.stride(0) == 0
-            return FusedNet(
-                group, x_AP[:1] if is_shared else x_AP, np.arange(A) * (not is_shared), trains=False
-            )
+            return FusedNet(group, group.of_all(x_P), np.arange(A), trains=False)
 
         entries = loss.entries() if loss else []
 

@@ -43,9 +43,10 @@ class StartRowAddresses(NamedTuple):
     def of(cls, rows: Tensor | Sequence[Tensor], row_C: np.ndarray, P: int) -> StartRowAddresses:
         """Locate each client's row, in one tensor or in a tensor for each row."""
         if isinstance(rows, Tensor):
-            rows = rows.reshape(-1, P).contiguous()
+            rows = rows.reshape(-1, P)
+            rows = rows if rows.stride(1) == 1 else rows.contiguous()
             fit = rows.dtype == torch.float32
-            address_V = rows.data_ptr() + 4 * P * np.arange(len(rows))
+            address_V = rows.data_ptr() + 4 * rows.stride(0) * np.arange(len(rows))
         else:
             rows = [row.contiguous() for row in rows]
             fit = all(row.dtype == torch.float32 and row.numel() == P for row in rows)
