@@ -274,7 +274,7 @@ class _StudyJob:
         self._completed = {}
         tuning = plan.require_tuning()
         for label in plan.variants() if plan.takes_looks else ():  # so that the bar is not full after a look
-            report(Planned(label, 0, "later looks", is_estimate=label in labels and plan.look < len(SEEDS)))
+            report(Planned(label, 0, "later looks", is_estimate=label in labels))
         searches = {label: each for label, each in list_searches().items() if label in labels}
         if tuning.varies_loss:  # the metric that the compared runs share then depends on all winners
             with keep_test_set_unused.suppress_trial_warnings():

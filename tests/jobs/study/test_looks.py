@@ -11,6 +11,7 @@ import pandas as pd
 import pytest
 
 import raysim as rs
+from raysim._jobs.event_reporting import listen_to_jobs
 from tests.tuning.parts import LR
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
@@ -124,6 +125,15 @@ def test_a_study_that_is_capped_and_stopped_has_its_last_answer_and_goes_on_to_t
     assert_same_answer(run(tmp_path)[0], whole[0])
     assert_same_answer(read(tmp_path), whole[0])
     assert list(tmp_path.glob("*.2-0/run.json"))
+
+
+@pytest.mark.slow
+def test_the_bar_is_not_full_while_runs_are_left():
+    states = []
+    with listen_to_jobs(lambda event, progress: states.append(progress)):
+        study, *_ = run(None)
+    assert study.seeds == 40
+    assert all(state.share < 1 for state in states if state.ended < states[-1].ended)
 
 
 KILL_IN_LOOK = """
