@@ -398,7 +398,14 @@ REFUSED = (
     ),
     ("their single step has no state", "rule", ONE_GRADIENT, "layers", ("head by AdamW",)),
     ("one gradient a round is no local training", "rule", ONE_GRADIENT, "work", SEVERAL),
-    ("their own steps take the optimiser's place", "rule", OWN_STEPS, "optimizer", (*STATEFUL, "SAM")),
+    ("their own steps take the optimiser's place", "rule", OWN_STEPS, "optimizer", (*REMEMBERED, *ELSEWHERE)),
+    (
+        "their own steps have no momentum",
+        "rule",
+        ("Scaffnew", "MIME", "GradAlign"),
+        "optimizer",
+        ("momentum",),
+    ),
     ("clients take one gradient at a time", "rule", ("APFL", "pFedMe"), "optimizer", ELSEWHERE),
     (
         "the gradient at x is what they use",
@@ -463,7 +470,6 @@ REFUSED = (
     ("the moments are of all layers", "rule", ("DES-LOC",), "keep", KEPT),
     ("there are no running statistics", "model", ("linear",), "statistics", ("reestimated",)),
     ("this form takes perceptrons", "form", ("in place",), "model", ("normalised",)),
-    ("the loops know two losses", "form", ("fused",), "loss", ("balanced", "smoothed", "focal", "Huber")),
     (
         "numbers have no labels",
         "loss",

@@ -59,6 +59,17 @@ def FedProx(w, rule):
     w.server_step(rule.server, w.mean(answers, rule.weighting))
 
 
+def _weight_of_gradients(w, c, mu=0.0):
+    """FedNova's a_i, which is the number of steps for plain SGD."""
+    local, a, counter = w.sim.local.optimizer, 0.0, 0.0
+    for k in range(w.steps(c)):
+        share = step_size(w, local.lr, k, w.steps(c)) / w.lr
+        gradient = 1 - w.lr * mu * a
+        counter = local.momentum * counter + gradient
+        a += share * (gradient + local.momentum * counter if local.nesterov else counter)
+    return a
+
+
 def _fresh_scaffold(w, rule):
     x, own, mean = _gradients(w, "uniform")
     answers = w.exchange(lambda c: [w.train(c, x, lambda y, g: g - own[c] + mean) - x])
@@ -78,7 +89,7 @@ def Scaffold(w, rule):
         change = w.train(c, x, lambda y, g: g - own(c) + mean) - x
         if rule.option == "I":
             return [change, w.full_gradient(c, x) - own(c)]
-        return [change, (-mean - change / (w.steps(c) * w.lr)) * w.moved]
+        return [change, (-mean - change / (_weight_of_gradients(w, c) * w.lr)) * w.moved]
 
     def delivered(c, sent):
         c.kept["control"] = own(c) + sent[1]
@@ -122,15 +133,10 @@ def FedExP(w, rule):
 
 
 def FedNova(w, rule):
-    x, local = w.down(w.x), w.sim.local.optimizer
+    x = w.down(w.x)
 
     def work(c):
-        a = counter = 0.0
-        for k in range(w.steps(c)):
-            share = step_size(w, local.lr, k, w.steps(c)) / w.lr
-            gradient = 1 - w.lr * rule.mu * a
-            counter = local.momentum * counter + gradient
-            a += share * (gradient + local.momentum * counter if local.nesterov else counter)
+        a = _weight_of_gradients(w, c, rule.mu)
         change = w.train(c, x, _near(rule.mu, x)) - x
         return [torch.where(w.moved, change / a, change), x.new_tensor([w.steps(c) if rule.mu else a])]
 
@@ -151,9 +157,8 @@ def QFedAvg(w, rule):
         ]
 
     answers = w.exchange(work)
-    p = w.weights(answers, rule.weighting)
-    step = sum(p[c] * a[0] for c, a in answers.items()) / sum(p[c] * a[1] for c, a in answers.items())
-    w.x = w.x + torch.where(w.moved, step, w.mean(answers, rule.weighting))
+    mean = w.mean(answers, rule.weighting)
+    w.x = w.x + torch.where(w.moved, mean / w.mean(answers, rule.weighting, 1), mean)
 
 
 def FedDyn(w, rule):
