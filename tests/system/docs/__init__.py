@@ -4,8 +4,8 @@
 - ``check(namespace, folder)``, which asserts what the page says of their results;
 - ``MARKS``, a list of pytest's marks for the page's examples, such as ``slow``.
 
-``tests/system/test_pages.py`` calls them, in the folder. The examples of ``docs/reference/details/PAGE.md`` continue
-the page's. The functions here read a page.
+``tests/system/test_pages.py`` calls them, in the folder. ``further/PAGE.txt`` continues the page's examples with
+those of rare cases, which a release has documented and the guide has no room for. The functions here read a page.
 """
 
 import re
@@ -34,7 +34,8 @@ class Block(NamedTuple):
 
 def with_details(page):
     """The files of a page of the guide, such as ``data.md``: itself and, if it has any, its details."""
-    return [file for file in (DOCS / page, DOCS / "reference" / "details" / page) if file.exists()]
+    further = (ROOT / "tests/system/docs/further" / page).with_suffix(".txt")
+    return [file for file in (DOCS / page, DOCS / "reference" / "details" / page, further) if file.exists()]
 
 
 def whole_text(page):
