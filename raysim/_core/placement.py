@@ -50,6 +50,11 @@ class Placement(Plugin):
     Otherwise it takes the CPU. GPUs are those of ``torch.cuda``; Apple's is not used. A resumed run stays on the
     kind of device that it began on, if there is one.
 
+    From about half a million parameters, raysim's server optimisers use several cores, with the same bits on any
+    number: those of the process, those that actors have reserved on its machine, or all of a head that offers Ray none.
+
+    If raysim starts Ray itself, actors without GPUs reserve none of Ray's CPUs, so your own tasks never wait for them.
+
     Paper: none.
 
     Args:

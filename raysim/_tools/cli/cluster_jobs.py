@@ -68,7 +68,7 @@ def submit(
     """Submit an experiment, study, sweep or search of regimes to a cluster.
 
     Prints the id of each job; a study with tune or concurrent is one job, and any other has one for each run.
-    --resume continues one.
+    --resume continues one. An id is the experiment's name and a hash of its content.
     """
     from raysim._experiment.config.override_search_spaces import read_yaml_with_overrides
     from raysim._tools.submit import detect_job_type, submitting

@@ -62,6 +62,10 @@ def plan(
 
     It measures a few rounds on this machine, and scales them up.
     For a study, sweep or search of regimes, it predicts the number of runs and the hours.
+
+    The JSON of such a job has the expected `runs` and `hours`, and the time of all processes in `work_hours`.
+    `at_once` and `mean_at_once` count busy processes, and `gpu_share` is the share of a GPU that each has.
+    `least_runs` holds if every search ends as soon as it may, and `noisy_runs` and `noisy_hours` if none does.
     """
     from raysim._experiment import config
     from raysim._experiment.config.reading import SEVERAL
