@@ -5,6 +5,19 @@
 200 clients have 60 images each. A quarter of them train in a round, for one epoch in batches of 20. raysim and the loop
 take turns on one thread each, and the median turn counts, so start-up and evaluation are left out. The loop uses
 SGD, or AdamW where the row does. It knows no other feature, so a method with two passes has twice its work.
+
+With the code that followed 0.10.0, on two cores of an AMD EPYC; the CNN had ``--turns 5``. Lower is faster. The loop
+takes about 2 ms with the MLP and 24 ms with the CNN.
+
+    feature             MLP   CNN      feature        MLP   CNN      feature    MLP   CNN
+    FedAvg             0.22  0.18      own-loss      0.57  0.25      MOON      1.12  0.55
+    momentum           0.27  0.19      own-training  2.19  1.14      FedRoD    1.81  0.62
+    AdamW              0.16  0.18      top-k         0.24  0.19      gossip    0.18  0.18
+    SAM                0.62  0.38      FedProx       0.24  0.19      leader    0.16  0.18
+    clipping           0.23  0.19      SCAFFOLD      0.34  0.20      FedBuff   0.32  0.18
+    DP-SGD             1.57  1.25      FedGA         0.61  0.40      FedAsync  0.46  0.22
+    torch.optim.SGD    0.23  0.19      FedLC         0.65  0.26
+    torch.optim.AdamW  0.14  0.20      FedProto      1.01  0.43
 """
 
 import argparse

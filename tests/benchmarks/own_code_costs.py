@@ -3,6 +3,8 @@
     python -m tests.benchmarks.own_code_costs ROOT [ROUNDS]
 
 ROOT holds MNIST/raw. All three do the same arithmetic. It needs psutil and an idle machine.
+
+With 0.10.0 on two cores of an AMD EPYC, they took 30 s, 34 s and 32 s, once each.
 """
 
 import sys

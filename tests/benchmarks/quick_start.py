@@ -3,6 +3,8 @@
     [PYTHONPATH=TREE] python tests/benchmarks/quick_start.py [PAIRS]
 
 TREE is the absolute path of another checkout to time. A first short run fills Python's caches, and is not counted.
+
+With 0.10.0 on two cores of an AMD EPYC, three pairs gave 3.0 s in one process and 6.9 s on two actors.
 """
 
 import os

@@ -8,6 +8,8 @@ takes 1.4 times as long as its model of 1.2 MB takes on a link, as for 50 exampl
 
 "Busy" is the share of a round in which clients train, by the median round. "Plan" is what `raysim plan` predicts for
 it. The head's traffic is in models a round, by its interface's counters. "Bits" compares with a run in one process.
+
+For the table of docs/speed.md, "Plan" was 2.2, 2.4, 4.0 and 4.3 s, and all results had the bits of one process.
 """
 
 import argparse

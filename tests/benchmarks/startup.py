@@ -2,7 +2,13 @@
 
     python -m tests.benchmarks.startup
 
-Each case runs in a new process.
+Each case runs in a new process, with a small MLP and 100 clients. With 0.10.0 on two cores of an AMD EPYC:
+
+    data                                            in process   2 actors
+    none: Ray's start, if any, and torch's imports       0.7 s      3.9 s
+    Digits                                               1.2 s      6.5 s
+    500,000 rows of CSV                                  2.0 s      6.4 s
+    1,000,000 rows of Parquet                            2.3 s
 """
 
 from __future__ import annotations

@@ -1,5 +1,6 @@
 """The scripts behind the manual's figures still run. They are as small as can be here, so their times mean nothing."""
 
+import ast
 import dataclasses
 import importlib
 import re
@@ -17,6 +18,12 @@ from tests.data.image_files import write_idx
 from tests.support.random_networks import draw_workload
 from tests.system.docs import ROOT
 
+SCRIPTS = {
+    path.stem: path / "__main__.py" if path.is_dir() else path
+    for path in sorted((ROOT / "tests/benchmarks").glob("[a-z]*"))
+    if path.stem not in ("test_scripts", "jax_study")
+}
+
 
 @pytest.fixture
 def mnist(tmp_path):
@@ -24,13 +31,19 @@ def mnist(tmp_path):
     return str(tmp_path)
 
 
-def test_the_pages_name_each_script_and_no_other():
+def named_scripts(text):
+    return set(re.findall(r"tests[./]benchmarks[./]([a-z_]+)", text))
+
+
+def test_the_pages_name_only_scripts_that_exist():
     pages = "".join(page.read_text(encoding="utf-8") for page in (ROOT / "docs").rglob("*.md"))
-    scripts = {path.stem for path in (ROOT / "tests/benchmarks").glob("[a-z]*")}
-    assert set(re.findall(r"tests[./]benchmarks[./]([a-z_]+)", pages)) == scripts - {
-        "test_scripts",
-        "jax_study",
-    }
+    assert named_scripts(pages) <= SCRIPTS.keys()
+
+
+@pytest.mark.parametrize("name", SCRIPTS)
+def test_the_docstring_of_a_script_gives_its_command(name):
+    source = ast.parse(SCRIPTS[name].read_text(encoding="utf-8"))
+    assert name in named_scripts(ast.get_docstring(source))
 
 
 @pytest.mark.parametrize("name", ["predictions", "quick_start", "slow_links", "startup"])
