@@ -66,8 +66,19 @@ def simulation(
 
     Clients are weighted by the "num-examples" of their replies. raysim needs their sizes before round 1, so this
     function calls the handlers once for each client, and discards all else that they return. ``sizes`` and
-    ``test_sizes`` save these calls, except one that shows which arrays the app sends. What they write to files is
-    undone.
+    ``test_sizes`` save these calls, except one that shows which arrays the app sends. What they write with ``open``,
+    ``torch.save``, NumPy or pandas is undone, but not their changes to global variables or other libraries' files.
+
+    The metrics of training become columns such as ``train_loss``. "eval_loss" and "eval_acc" become ``loss`` and
+    ``accuracy``, from round 1; beside an ``evaluate_fn`` they are ``client_loss`` and ``client_accuracy``. Metrics are
+    weighted by each client's first reply, or by the given sizes, and ``result.clients`` has those of each client.
+
+    If replies have only some of the arrays, only these are sent from round 2 on. Traffic still counts the whole model,
+    unless ``keep`` names the others. A reply with an error ends the run. Replies with several ``ArrayRecord`` objects,
+    queries and named actions are not supported; write such a method as a rule.
+
+    Flower's "fraction-evaluate" becomes ``Evaluation.clients``, which always evaluates the same clients. Its
+    "client-resources" become ``Placement``, and ``min_available_nodes`` and timeouts become devices and deadlines.
 
     The settings are fields of ``Local.train`` and ``Evaluation.function``, which sweeps can vary: the train handler's
     "lr" is ``local.train.config_lr``, and its "local-epochs" ``local.train.run_local_epochs``.

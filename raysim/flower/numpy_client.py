@@ -27,7 +27,8 @@ def fit(client: Any, model: nn.Module, config: Mapping[str, Any] | None = None) 
 
     Weights are NumPy arrays in the order of the model's ``state_dict``. The number of examples that ``fit`` returns is
     the client's weight in a mean over the cohort, as in Flower's ``FedAvg``. If it returns the change of its network in
-    place of the weights, that network's weights count.
+    place of the weights, that network's weights count. Evaluation, privacy mechanisms and other ways to combine clients
+    use the length of the client's data set. What Flower keeps in ``context.state`` goes into ``client.state``.
 
     Args:
         client: has a method ``fit(parameters, config)`` that returns (parameters, examples, metrics).
