@@ -150,8 +150,10 @@ def test_each_format_is_read_unchanged_names_its_release_once_and_resumes(old, f
 
 
 def test_the_changelog_has_the_wrong_results_of_each_release():
-    listed = (HERE.parents[1] / "docs/CHANGELOG.md").read_text().split("# Results to compute again")[1]
-    assert all(f"\n| 0.{format}.0" in listed for format in range(1, FORMAT))
+    changelog = (HERE.parents[1] / "docs/CHANGELOG.md").read_text(encoding="utf-8")
+    for format in range(1, FORMAT):
+        of_next_release = changelog.split(f"\n## 0.{format + 1}.0\n")[1].split("\n## ")[0]
+        assert f"### Results to compute again\n\nResults of 0.{format}.0 " in of_next_release
 
 
 def test_a_run_that_its_release_computed_otherwise_is_refused(old):

@@ -12,14 +12,14 @@ from raysim._tools import cli
 ROOT = Path(__file__).parents[2]
 
 
-def test_the_version_is_above_those_of_released_states():
+def test_the_version_is_that_of_the_changelog_s_first_section_and_above_the_others():
     number = lambda text: tuple(map(int, text.split(".")[:3]))
     now = re.search(r'^version = "(.+)"', (ROOT / "pyproject.toml").read_text(), re.M)[1]
-    released = re.findall(
-        r"(?:upgrade from|^##) (\d+\.\d+\.\d+)", (ROOT / "docs/CHANGELOG.md").read_text(), re.M
-    )
-    assert released
-    assert all(number(now) > number(version) for version in released)
+    changelog = (ROOT / "docs/CHANGELOG.md").read_text(encoding="utf-8")
+    first, *earlier = re.findall(r"^## (\d+\.\d+\.\d+)$", changelog, re.M)
+    assert number(now) == number(first)
+    assert earlier
+    assert all(number(now) > number(version) for version in earlier)
 
 
 @pytest.mark.parametrize(
