@@ -68,7 +68,8 @@ def sweep(
             terminal or notebook, unless ``tell`` is given.
         tell: called with each line instead of printing it.
         **options: the other fields of the block ``sweep``: metric, mode, seeds, variants, ... ``search`` and
-            ``scheduler`` also take Ray Tune's objects.
+            ``scheduler`` also take Ray Tune's objects. A ``metric`` of such an object becomes the sweep's. The folder
+            records only the object's class, so resume such a sweep from Python.
 
     Returns:
         The ``Sweep`` with its runs; with variants, a ``VariantSweep``.

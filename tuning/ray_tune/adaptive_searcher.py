@@ -41,6 +41,12 @@ class AdaptiveSearcher(StageSearcher):
     It searches the domains of the tuner's ``param_space``, and never leaves them. With ``num_samples=-1`` it ends when
     little is left to gain. A trial counts with its last result; one that fails or reports NaN counts as diverged.
 
+    It takes ``uniform``, ``loguniform``, ``randint``, ``lograndint``, their ``q`` forms and ``choice``, also nested.
+    Values are rounded to a few digits, so the very end of a range may not be tried. A hyper-parameter named ``lr``,
+    ``learning_rate`` or ``*_lr`` is expected to diverge above some value. Unlike a sweep, it repeats no trial with
+    further seeds. Limits on concurrent trials change its speed, but not its values. It continues after
+    ``Tuner.restore``; if no unfinished trial reports within a minute, the next stage begins without their results.
+
     Args:
         metric: the reported value to optimise; by default that of the ``TuneConfig``.
         mode: "min" or "max"; by default that of the ``TuneConfig``.

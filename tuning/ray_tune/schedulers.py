@@ -48,6 +48,9 @@ class Median(Plugin):
 class PBT(Plugin):
     """Population-based training: the worst trials regularly continue from the best models, with changed values.
 
+    The changes also reach a torch optimiser that clients keep. If your training function loads an optimiser's state
+    itself, set the optimiser's values again afterwards.
+
     Paper: Jaderberg et al., Population Based Training of Neural Networks, 2017, https://arxiv.org/abs/1711.09846
 
     Args:

@@ -9,6 +9,11 @@
 
 Grids multiply; each of their combinations gets the same ``samples`` draws. A draw depends only on the seed, the field
 and the number of the draw, so more samples add to the earlier ones.
+
+A third number in ``uniform`` or ``log_uniform`` rounds the draws to its multiples. A range gives integers for fields
+that count something. For a parameter of yours without a type annotation, it does so if both ends are integers, other
+than 0 and 1, and the present value is an integer or None; write [1.0, 10.0] to get real numbers. A path must exist in
+every configuration, but not in the experiment itself, so ``rule: [FedAvgM, FedAdam]`` goes with ``rule.server.lr``.
 """
 
 from __future__ import annotations

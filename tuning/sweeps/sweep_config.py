@@ -55,6 +55,8 @@ SEARCHES = ("random", "quasi", "adaptive", "optuna")
 class SweepConfig(Plugin):
     """The block ``sweep`` of a file, which names the hyper-parameters to vary and how to rank the runs.
 
+    The experiment's ``placement`` describes one trial; its ``address`` is the cluster of the whole sweep.
+
     Args:
         over: search spaces by dotted field path; "auto" is a range around the experiment's value, as is each path of a
             list. If it is left out, an adaptive search takes the hyper-parameters that the experiment's components
@@ -73,14 +75,16 @@ class SweepConfig(Plugin):
             24 trials for one hyper-parameter and 18 more for each further one; a study does so if it is not given.
         seed: seed of the draws.
         scheduler: ends poor trials early or changes their values: "none", "asha", "median" or "pbt", or a mapping with
-            such a ``name`` and the scheduler's fields.
+            such a ``name`` and the scheduler's fields. It compares means over the seeds, and only in rounds in which
+            every configuration measures the metric, so ``evaluate_every`` delays its decisions.
         search: values are drawn at "random", or "quasi"-randomly, which covers ranges evenly. "adaptive" begins so, and
             then follows a model of the results, also beyond the ranges. "optuna" chooses from the results so far, as
             do Ray Tune's searchers.
         concurrent: the most runs, or vectorised groups of them, that train at once; by default as many as fit.
         how: "population" vectorises the runs without Ray Tune; "tune" uses it. "auto" takes Ray Tune for schedulers
             and its searchers, and for a grid without variants that needs Ray.
-        chunk: maximum number of runs in a vectorised group; with 1 they equal single runs.
+        chunk: maximum number of runs in a vectorised group; with 1 they equal single runs. A group stays on one
+            worker, except in some adaptive searches with the backend ``fused``; with 1 each run can have its own.
         reports: maximum number of reports from a trial to Ray Tune.
         gpus: GPUs, or a fraction of one, for each Ray Tune trial that computes in its own process; 0 for CPUs. If not
             given, a sweep with enough work takes all GPUs, and fractions of them where several trials fit.
@@ -91,7 +95,8 @@ class SweepConfig(Plugin):
             get 2, and with ``trials: auto`` the search goes on with more trials and seeds while much may be left to
             gain.
         at_once: trials that an adaptive search proposes at once; 3 if not given. With more, it takes more trials but
-            fewer stages, and so ends sooner on a large machine. Unlike ``concurrent``, it changes the trials.
+            fewer stages, and so ends sooner on a large machine. Unlike ``concurrent``, it changes the trials. If you
+            set ``trials``, keep it at a third of that or less.
     """
 
     over: dict[str, Any] = field(default_factory=dict)

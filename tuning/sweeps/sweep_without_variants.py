@@ -475,7 +475,11 @@ class Sweep:
         return why and f"Incomplete: no result for {number} of {total} runs ({why}), which may be better."
 
     def figure(self, parallel: bool = False) -> Figure:
-        """Draw the metric over the hyper-parameters, or with ``parallel`` each configuration as a line across them."""
+        """Draw the metric over the hyper-parameters, or with ``parallel`` each configuration as a line across them.
+
+        Values far worse than the rest are black, or triangles at the end of the axis. Where the metric is on an axis, a
+        star is the best configuration, a hollow point was stopped by the scheduler, and a cross has no result.
+        """
         from ..results import figures
 
         if not self.outline.spaces:

@@ -15,6 +15,33 @@ The keys are "TABLE/NAME", and each array begins with the axes [tuning, conditio
     scores          [..., trials]: the validation metric of every trial on its first seed, padded with NaN
 
 Tuning always minimises the loss.
+
+FedAvg, FedProx, SCAFFOLD, FedAdam and FedAvgM are tuned with ``trials: auto``, from learning rates between 0.02 and 2.
+The search is raysim's, but the runs come from a small trainer in C++, which a test compares with raysim. Regret is how
+far a winner's test loss lies above that of the best settings from a refined grid, in the geometric mean of 64 new
+seeds. A diverged run counts as three times the worst of the others. The present tables were made for release 0.10.0,
+in about a quarter of an hour on one EPYC core. This prints their figures, and checks that the search is still the same:
+
+    pytest -s -m "" tests/system/verdicts/test_search.py
+
+    task                                   validation  searches  regret:  90th        runs to tune all five,
+                                           examples              median   percentile  mean for one condition
+    MNIST at 8 x 8, MLP, six conditions         3,000       120    1.1 %         4 %                     348
+    Gaussian mixture, MLP, six conditions       1,200       120    0.9 %         4 %                     367
+    Digits, linear                                144       100    3.4 %        12 %                     347
+    teacher-student regression, MLP                80       100    6.5 %        44 %                     673
+
+The search's constants are fitted to other seeds of these tasks, so only the mixture is an independent test. The
+regression is the hard case: 3 of its 100 winners diverge on at least one of the 64 seeds, and half of FedAdam's end
+over 40 % above its optimum, which lies right beside divergence.
+
+Eight more problems have results that are known exactly: SGD, heavy ball, Nesterov and MaSS on least squares, and FedAvg
+and FedAvgM on quadratic clients. With 5 % of noise and starts up to 30 times off, 64 searches have a median regret of
+1.4 %, and 5 % at the 90th percentile.
+
+``at_once: 12`` takes up to 40 % more runs. Its mean regret is lower on four kinds of task, and 0.3 points higher on the
+mixture; 7 of its winners on the regression diverge on some seed. Its constants are fitted to some of these searches, so
+the figures may be optimistic.
 """
 
 import argparse
