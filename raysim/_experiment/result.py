@@ -667,7 +667,8 @@ class Result:
             metric: a column of ``metrics``; None for the headline metric.
             against: columns for the horizontal axis, such as "round", "tokens_seen", "bits_up" or "sim_seconds".
             options: xscale and yscale, "linear" or "log"; xlim and ylim, such as (0.9, None) for an accuracy from 90 %;
-                xlabel, ylabel and title.
+                xlabel, ylabel and title. The first tenth of a loss or perplexity is cut off if it would take most of
+                the axis; ``ylim=(None, None)`` shows all.
 
         Raises:
             ConfigError: no such column, or an option does not fit.
@@ -698,6 +699,9 @@ class Result:
         cls, folder: str | Path, simulation: Simulation | None = None, *, network: nn.Module | None = None
     ) -> Result:
         """Return the result of a run from its folder, finished or not.
+
+        It needs no data. Pass ``network`` if the network's code is gone or has changed, or if your own ``Model``
+        computes something from the data's values. A pretrained network and its tokenizer are loaded again.
 
         Args:
             folder: a path or a URL.

@@ -684,7 +684,8 @@ _COHORT = ColumnGroup(
             "cosine",
             "cosine between that update and the round's change of the model that clients are sent. A rule "
             "such as ``FedExP`` evaluates another model. NaN if either is zero, or if the round's updates take more "
-            "than 4.3 GB together.",
+            "than 4.3 GB together. Under ``GradAlign`` and ``MajorityVote`` the sign is reversed, because the model "
+            "moves against the gradients that clients send.",
             when=_UPDATES,
         ),
         ColumnInfo(
