@@ -43,6 +43,10 @@ class Corpus(Data):
     reads and checks a sample of each file; all other tokens are checked when they are trained on. On a cluster, every
     machine needs the files at the same path.
 
+    Each evaluation keeps its ``test_tokens`` in memory. ``Perplexity`` needs no more; other metrics need all logits at
+    once. ``Evaluation.validation``, ``test`` and ``unseen`` store the order of all windows, and evaluate all that they
+    hold out. ``ByGroup``, partitions by label and attacks on data do not work.
+
     Args:
         path: a file, a folder of .bin and .npy files or of datatrove's .ds files, Megatron's prefix, a pattern such as
             ``fineweb/*.bin``, or a list of these. Files with "val", "valid", "validation", "dev", "eval" or "test" as

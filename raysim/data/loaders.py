@@ -31,7 +31,14 @@ class Loaders(Data):
 
     Your functions get a ``DataLoader``, or any other object, as it is. A ``Dataset`` is put into a ``DataLoader`` with
     ``Local.batch_size``; so is a list or another object with an index, if that field is set. A loader's own random
-    generators are seeded by client and round.
+    generators are seeded by client and round. A function of the client is called for every use, with the same random
+    numbers. Streams without a length need ``sizes``.
+
+    A client's examples are those of its data set, or those that its sampler can draw; the rows of a tensor, array,
+    table or list of batches; or the nodes of a single graph. For anything else, its ``len`` is taken as a guess.
+
+    To choose a device and to estimate times on a GPU, raysim assumes that each weight is used once for an example. That
+    underestimates convolutions and sequences, so set ``Placement.device`` for these.
 
     Args:
         train: a list with a loader for each client, a mapping from clients' names to them, or a function from a

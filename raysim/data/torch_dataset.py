@@ -45,6 +45,15 @@ class TorchDataset(Data):
     Data sets that you give are read once, into memory. Those of a function of the client are read when the client
     trains or is measured. Only the test set and a few hundred items are read at the start; they determine the classes
     and the mean and standard deviation of bytes. If they hold copies, all items are read to keep those on one side.
+    The function finds the global random generators seeded. ``Evaluation.validation``, ``Evaluation.unseen`` and rules
+    that use all clients read the items of all.
+
+    In the items that ``Local.train`` gets, bytes and Pillow images become standardised floats and words as labels
+    become numbers; ``augment`` and attacks on data apply. Batches have ``Local.batch_size`` and your loader's
+    ``drop_last``. If some of a client's examples are held out, ``loader.dataset`` is a ``Subset`` with your data set's
+    attributes; those with an entry for each example, such as ``targets``, have only this client's. With your own
+    training function and network, custom samplers, a ``collate_fn`` and items of any shape are treated as by
+    ``Loaders``, and no test set is split off. With random transforms, models are evaluated on one fixed draw.
 
     Random transforms need ``Local.train``, which gets the items themselves. Otherwise they are refused, as one draw
     would be used throughout. For random augmentation of every batch set ``Dataset.augment`` to a function (x [clients,

@@ -49,7 +49,8 @@ class Table(Data):
 
     Format, separator, decimal mark, thousands separators, header, titles and empty rows are detected. Without
     a header the columns are called "column 1", "column 2" and so on; libsvm has "label", "feature 1" and so on; nested
-    JSON gives names such as "user.age".
+    JSON gives names such as "user.age". An ambiguous number, such as 1,200, gives a warning or an error. ARFF's nominal
+    attributes are categories. libsvm may have at most 10,000 features and 200 million values, zeros included.
 
     Words are categories: each that the training rows have becomes a column of zeros and ones, in alphabetical order;
     any other is all zeros. Numbers are standardised. Dates are refused, as only you know what matters about them. With
@@ -81,7 +82,7 @@ class Table(Data):
         missing: rows with missing values: "refuse" them, "drop" them, or fill numbers with the "mean" or "median" of
             the training rows and make missing words a category. These two drop only rows without a target or client.
         standardize: scale numbers to mean 0 and standard deviation 1 over all training rows ("global") or over those
-            of each client ("per client"); "none" keeps them.
+            of each client ("per client"); "none" keeps them. A run with "per client" cannot predict new rows.
         target: whether y holds "classes" or "numbers", if it could be either; None decides by the values.
         min_rows: leave out clients with fewer rows; None refuses clients with a single one if rows are held out.
         separator: character between the values of a CSV file. The default also detects ";", tabs, "|" and spaces.
