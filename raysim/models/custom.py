@@ -21,7 +21,14 @@ from raysim._core.plugin import ConfigError, Opaque, Plugin, shown
 class Custom(Model):
     """Any ``nn.Module``: the network, or a function or class that creates it when called without arguments.
 
-    Every run starts from the weights of a given network, whatever the seed.
+    Every run starts from the weights of a given network, whatever the seed. A function or class finds the global random
+    generators seeded. As in PyTorch, hooks on gradients are called, and steps skip parameters that get no gradient.
+
+    A network that changes buffers or parameters in ``forward``, draws from other generators than torch's, mixes the
+    examples of a batch, or is not in float32 trains in the backend "own". The global model then gets the mean of the
+    clients' buffers, and other generators are seeded for each client and step. ``train()`` and ``eval()`` are called
+    after the weights are loaded. A block in evaluation mode whose weights are trained leaves that mode, unless your
+    ``train()`` method or training function keeps it there.
 
     Paper: none. Your own network.
 

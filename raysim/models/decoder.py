@@ -28,6 +28,11 @@ class Decoder(Model):
     parameters; the embedding and the head have width times the vocabulary each. Matrices start as normal numbers with
     standard deviation 0.02, divided by sqrt(2 depth) for the two that add to x.
 
+    A block's matrices are ``attention.query``, ``.key``, ``.value`` and ``.output``, and ``mlp.gate``, ``.up`` and
+    ``.down``. With the same weights, the network computes what ``LlamaForCausalLM`` of transformers does. A step's
+    logits take 4 bytes times the batch's tokens times the vocabulary, and training needs about three times that. If
+    that is too much, lower ``Local.batch_size`` and raise ``Local.accumulate``.
+
     Paper: Touvron et al., LLaMA: Open and Efficient Foundation Language Models, 2023, https://arxiv.org/abs/2302.13971
 
     Args:

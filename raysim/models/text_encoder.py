@@ -24,6 +24,11 @@ class TextEncoder(Model):
     tokenizer always agree. It is loaded with ``AutoModelForSequenceClassification`` of transformers. All of it is
     trained, unless it is the model of ``LoRA``. ``Result.save`` writes a folder for ``transformers.pipeline``.
 
+    Training all weights needs a far smaller learning rate than adapters do. If the data have several text columns, give
+    the pipeline these joined by line breaks, in the order of ``Table.text``. For texts that are not English,
+    ``raysim new`` chooses sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2 (470 MB) if over 1 % of the
+    letters are outside ASCII.
+
     Paper: Devlin, Chang, Lee, Toutanova, BERT: Pre-training of Deep Bidirectional Transformers for Language
     Understanding, 2018, https://arxiv.org/abs/1810.04805
 

@@ -7,8 +7,8 @@ from torch import nn
 
 import raysim as rs
 from raysim._experiment import config
-from tests.system.docs import blocks
-from tests.system.docs.samples import learns, page_text, with_fragments, write_photos, write_play
+from tests.system.docs import blocks, whole_text
+from tests.system.docs.samples import learns, page_text, write_photos, write_play
 
 
 def prepare(folder):
@@ -22,10 +22,12 @@ def check(page, folder):
     assert not page["trained"].training
     dozen = rs.Local(rs.optimizers.SGD(lr=0.01), epochs=1, batch_size=16)  # of pictures: smaller steps
     learns(page["photos"].replaced(rounds=2, local=dozen))
-    for part in ("models", "reference/details/models"):
-        for own in with_fragments(part, page["sim"].replaced(rounds=2), "my_model:"):
-            assert config.own_parts(own)
-            learns(own)
+    fragments = [block.code for block in blocks(whole_text("models.md"), "yaml") if "my_model:" in block.code]
+    assert len(fragments) == 3
+    for fragment in fragments:
+        own = page["sim"].replaced(rounds=2).replaced(config.read(fragment))
+        assert config.own_parts(own)
+        learns(own)
     check_batch_normalisation()
     check_personal_layers(page["personal"], page["third"])
     check_adapters(page["plays"])

@@ -61,7 +61,7 @@ def test_formulas_are_marked_and_the_manual_gives_the_exact_text(kind):
     assert texts == ("'=a", *(f"'{text}" for text in MARKED), *PLAIN, "")
     assert set(numbers) == {"n", "-0.5"}
     assert [re.sub(MARK, "", text) for text in texts[1:-1]] == MARKED + PLAIN == list(table["=a"][:-1])
-    assert MARK in (ROOT / "docs/reference/details/models.md").read_text("utf-8")
+    assert MARK in (ROOT / "docs/models.md").read_text("utf-8")
 
 
 @pytest.mark.slow
