@@ -13,6 +13,30 @@
 # Learning rates: the best of 0.005 times a power of two, by the final loss on seed 7. Both neighbours were worse.
 # DiLoCo, MuLoCo and Streaming DiLoCo also have the best outer momentum of 0.5, 0.7 and 0.9. Outer learning rates, other
 # momenta and sparse compression are the defaults of each rule, and are not tuned.
+#
+# Results of the first command, by raysim 0.5.0. Times are simulated, and are those to a loss of 2.25, which all runs
+# reach. ± is the standard deviation of three seeds, and is left out where all three agree. The loss is evaluated every
+# 30 steps, and the target takes about 90 to 350 steps, so close times are a tie.
+#
+#   method                   final loss      at 100 Mbit/s    at 10 Gbit/s
+#   data-parallel AdamW      1.743 ± 0.016   3.23 ± 0.56 s    37.8 ± 6.5 ms
+#   data-parallel Muon       1.644 ± 0.002   2.91 s           34 ms
+#   DeMo                     1.958 ± 0.023   590 ms           18.9 ms
+#   DiLoCo                   2.083 ± 0.030   264 ± 21 ms      30.2 ± 2.4 ms
+#   MuLoCo                   1.883 ± 0.012   192 ± 21 ms      21.9 ± 2.4 ms
+#   SparseLoCo               2.217 ± 0.028   87.0 ± 11.4 ms   44.6 ± 5.8 ms
+#   Streaming DiLoCo         2.102 ± 0.029   308 ms           34 ms
+#   NoLoCo                   2.136 ± 0.010   352 ± 23 ms      35.9 ± 2.4 ms
+#   DES-LOC                  2.069 ± 0.011   405 ± 21 ms      32.9 ± 2.4 ms
+#   schedule-free, averaged  2.173 ± 0.021   384 ± 21 ms      43.9 ± 2.4 ms
+#
+# With the next command, one client in eight fails within 30 steps, and joins again in the next round:
+#
+#   raysim compare examples/compression/low_communication.yaml devices.dropout=0.125 devices.dropout_steps=30 --folder runs/failing --out failing.png
+#
+# Final losses hardly change. But a client that joins fetches the model and the optimisers' state uncompressed. On slow
+# links, that can take longer than the rounds' own messages. SparseLoCo loses its lead, and three seeds show no winner
+# at 1 Gbit/s. Failures are counted by steps, not by seconds, which favours the slow methods.
 
 data: {name: Text, path: tinyshakespeare.txt, length: 64, test_fraction: 0.03}
 partition: {name: IID, clients: 8}
