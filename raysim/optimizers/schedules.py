@@ -97,6 +97,12 @@ class Cosine(_OfLength):
 
     t is the round and T is ``rounds``, or t is the local step, counted through all rounds, and T is ``steps``.
 
+    For any schedule in steps, let K be ``Local.steps``, or with ``epochs`` the mean of all clients. Round r, counted
+    from 0, covers the steps from rK to (r + 1)K, also for a client that has skipped rounds. A client that takes more or
+    fewer than K steps divides this part evenly among them. A rule that reads the learning rate, as ``Scaffold`` does,
+    gets its mean over the part. Under an asynchronous rule with M clients at once and b results for an update, each
+    update moves the schedule on by K b / M steps.
+
     Paper: Loshchilov, Hutter, SGDR: Stochastic Gradient Descent with Warm Restarts, 2016,
     https://arxiv.org/abs/1608.03983 (one cycle of it, without restarts)
 

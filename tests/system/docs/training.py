@@ -2,7 +2,7 @@
 
 from raysim._experiment import config
 from tests.system.docs import blocks, whole_text
-from tests.system.docs.samples import learns, with_fragments
+from tests.system.docs.samples import learns
 
 
 def check(page, folder):
@@ -33,9 +33,10 @@ def check_compression(page):
     assert plain["bits_up"] == 300 * 4810 * 32 == 46_176_000
     assert page["sparse"].totals["bits_up"] == 300 * 48 * (32 + 13) == 648_000
     brief = page["sim"].replaced(rounds=3)
-    (by_layer,) = with_fragments("reference/details/training", brief, "ByLayer")
+    fragments = [block.code for block in blocks(whole_text("training.md"), "yaml")]
+    (by_layer,) = (brief.replaced(config.read(code)) for code in fragments if "ByLayer" in code)
     assert learns(by_layer).totals["bits_up"] == 30 * (4736 * (4 + 1) + 74 * 16)
-    (downlink,) = with_fragments("training", brief, "downlink")
+    (downlink,) = (brief.replaced(config.read(code)) for code in fragments if "downlink" in code)
     assert learns(downlink).totals["bits_down"] == 30 * 4810 * (32 + 2 * 9)
     for name in ("loco", "denser", "demo"):
         learns(page[name].replaced(rounds=5))
