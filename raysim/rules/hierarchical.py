@@ -56,6 +56,14 @@ class Hierarchical(Rule):
     count these. The fields below are for the links to the top, which ``top_bits_up`` and ``top_bits_down`` count. With
     compressors at both levels and uniform weights this is Hier-Local-QSGD.
 
+    ``Simulation.cohort`` samples from all clients, whatever their group. ``Devices.server_up`` and ``server_down`` are
+    the link of each group's server. All groups receive the top's new model; the initial one costs them no bits. A group
+    waits for the others only when a period ends, unless cohorts depend on time or on earlier rounds: with ``waiting``,
+    devices that fail or leave, or another selection than ``Uniform``, all groups begin each round together.
+
+    A column for ``groups`` needs a data set whose ``clients`` define the clients. In a ``Table`` it is also a feature,
+    unless ``features`` leaves it out. Differential privacy works only if the clients add the noise.
+
     Paper: Liu, Zhang, Song, Letaief, Client-Edge-Cloud Hierarchical Federated Learning, 2020,
     https://arxiv.org/abs/1905.06641; and Hierarchical Federated Learning with Quantization: Convergence Analysis and
     System Design, 2023, https://arxiv.org/abs/2103.14272.

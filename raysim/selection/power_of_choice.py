@@ -23,6 +23,10 @@ class PowerOfChoice(Selection):
 
     More candidates speed up the first rounds, and move the final model towards clients with a high loss.
 
+    The candidates' downloads and losses cost bits and time, but only those that train count as ``client_updates``.
+    ``waiting`` and ``dropout`` apply only to the training, from whose start a ``Deadline`` counts. The uplink does not
+    change the losses, so Byzantine clients report theirs truthfully.
+
     Paper: Cho, Wang, Joshi, Client Selection in Federated Learning: Convergence Analysis and Power-of-Choice Selection
     Strategies, 2020, https://arxiv.org/abs/2010.01243 (the variant pow-d).
 

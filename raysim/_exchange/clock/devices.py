@@ -45,9 +45,19 @@ class Devices(Plugin):
     With ``dropout`` or ``availability``, each round forms a ring of the clients that are online and take all their
     steps. One that joins first fetches the model and the optimisers' state from a peer, in 32 bits a number.
 
+    Peers take turns by their ids, and clients that fetch from the same peer share its link. Without a peer, the last
+    ring's state is fetched at the same cost. The bits count in ``bits_up`` and ``bits_down``, and the others wait at
+    their next exchange. A client that leaves after its steps finishes the round's exchanges. One that lost a round
+    reads its batches again, or under ``Shared`` skips them. It keeps the memory of its compressors and the state of
+    your own training code.
+
     Numbers are the same for all clients, or drawn for each (``LogNormal``, ``Pareto``, ``Tiers``, ...), or read from a
     table (``Column``). If ``Evaluation.unseen`` holds clients out, a table has one row for each client that trains, or
     one for each client of the partition, of which those held out are ignored.
+
+    With ``flops``, a mixture of experts counts the experts that a token visits, and a sparse matrix its stored entries.
+    A server that trains counts its work in examples; with ``step_seconds``, a step is the clients' mean batch size.
+    With ``collectives``, each client does that work itself.
 
     Paper: for the collectives, Thakur, Rabenseifner, Gropp, Optimization of Collective Communication Operations in
     MPICH, 2005, https://doi.org/10.1177/1094342005051521.

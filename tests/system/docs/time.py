@@ -4,7 +4,9 @@ import re
 
 import pytest
 
-from tests.system.docs.samples import learns, page_text, with_fragments
+from raysim._experiment import config
+from tests.system.docs import blocks, whole_text
+from tests.system.docs.samples import learns, page_text
 
 MODEL = 32 * 4810
 
@@ -33,9 +35,9 @@ def check(page, folder):
     fastest = page["sim"].replaced({"devices.speed": 1}, rounds=1)
     assert seconds(fastest.run(None)) == pytest.approx(0.1 + 5 * 0.1 + 0.1 + 0.15392)
     brief = fastest.replaced(rounds=2)
-    *_, measured = map(
-        learns, with_fragments("time", brief) + with_fragments("reference/details/time", brief, "Trace")
-    )
+    fragments = [block.code for block in blocks(whole_text("time.md"), "yaml")]
+    ends = {code: learns(brief.replaced(config.read(code))) for code in fragments if "devices:" in code}
+    (measured,) = (end for code, end in ends.items() if "Trace" in code)
     assert seconds(measured) == pytest.approx(2 * (0.1 + 5 * 0.1 + 0.1 + 0.15392 / 2))
     check_selection(page)
     check_hierarchy(page["grouped"])
