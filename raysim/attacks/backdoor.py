@@ -44,6 +44,9 @@ class Backdoor(Attack):
     The trigger is drawn with the darkest and the brightest value of each channel in 1,000 training examples, so it
     suits any normalisation.
 
+    It needs images with class labels, in memory or on disk, and not clients that are read on demand. Early stopping or
+    a sweep on ``attack_success`` needs a ``mode``.
+
     Paper: Gu, Dolan-Gavitt, Garg, BadNets: Identifying Vulnerabilities in the Machine Learning Model Supply Chain,
     2017, https://arxiv.org/abs/1708.06733; Bagdasaryan, Veit, Hua, Estrin, Shmatikov, How To Backdoor Federated
     Learning, 2020, https://arxiv.org/abs/1807.00459.

@@ -26,6 +26,10 @@ class During(Attack):
     differ from an honest run's. With an asynchronous rule, the round in which a client begins decides, and its update
     may arrive later. ``attack_success`` is measured before and after the attack too.
 
+    Noise and random compressors draw by their position in the uplink, so with them, compare with ``hostile=0`` and not
+    with a run without the attack. The column ``hostile`` marks the same clients in all rounds. An attack on data keeps
+    both the clean and the poisoned arrays in memory.
+
     Paper: Bagdasaryan, Veit, Hua, Estrin, Shmatikov, How To Backdoor Federated Learning, 2020,
     https://arxiv.org/abs/1807.00459 (the single-shot attack).
 
@@ -34,7 +38,8 @@ class During(Attack):
         first_round: the first round with the attack, from 1.
         last_round: the last round with it; None for no end.
         joins: in these rounds, available Byzantine clients that were not drawn take the places of random honest ones in
-            the cohort. It needs the selection ``Uniform``, and a rule that waits.
+            the cohort. It needs the selection ``Uniform``, and a rule that waits. They can still be late or drop out.
+            These rounds gain no privacy from sampling, so give ``noise_multiplier`` instead of ``epsilon``.
     """
 
     example_fields = (

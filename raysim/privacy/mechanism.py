@@ -78,6 +78,9 @@ class GaussianMechanism(Privacy):
     The simulator's other metrics (train_loss, clipped, probes) are computed from the original data, and a given
     seed reveals the noise. Rows that are not finite have no bounded length, so they are sent as zeros.
 
+    With at="server", no compressor may follow the mechanism, and no rule may need single rows, as ``Robust`` does.
+    Layers in ``Simulation.keep`` never leave their clients, so the global model has their initial values.
+
     Paper: McMahan, Ramage, Talwar, Zhang, Learning Differentially Private Recurrent Language Models, 2018,
     https://arxiv.org/abs/1710.06963; Mironov, Rényi Differential Privacy, 2017,
     https://arxiv.org/abs/1702.07476.

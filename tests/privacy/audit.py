@@ -4,6 +4,15 @@ Each setting runs with and without a planted client or example, on different see
 what is released. The first quarter of the seeds chooses a threshold. On the others, (ε, δ)-privacy demands
 true positives <= e^ε false positives + δ, and Clopper-Pearson intervals turn the two rates into a bound that holds with
 95 % confidence. δ is large, because few runs cannot show rare events.
+
+With 400 seeds, δ = 0.05 and the accountant "pld":
+
+    setting                                                           lower bound   reported ε
+    a client is added; Poisson, 5 of 10, 4 rounds                            0.83         2.01
+    a client is added; Uniform, 18 of 20, 1 round                            1.82         4.36
+    a large client is replaced; weights by examples, 2 rounds                1.02         2.68
+    a client that is always late is replaced; at="client", 9 rounds          1.55         2.93
+    an example is added; DPSGD, 10 of 20, 4 steps                            0.53         2.01
 """
 
 import sys

@@ -44,7 +44,7 @@ NOT_IN_ALL = {
 }
 """``import *`` leaves these out, since they would hide a user's names or import Ray Tune."""
 WARNED_OF = ("clients.worker_group", "cohort.reports", "cohort.worker")
-"""The details of privacy name these internals to say that their use voids ε."""
+"""The page on privacy names these internals to say that their use voids ε."""
 
 
 @cache
