@@ -61,6 +61,9 @@ class StudyViews(abc.ABC):
         In Markdown and HTML, more tables follow: the time to the target at each of ``Devices.bandwidths``, and with
         several seeds the ``differences``.
 
+        A variant with a diverged seed has no mean, and ranks last. Marks follow the paired test with each variant's
+        headroom, so a better mean can be significantly beaten where a worse one is not.
+
         Args:
             format: "text", "markdown", "latex" (with booktabs) or "html", with units and spread; with conditions, a
                 two-way table of each panel's metric. None for numbers.
@@ -91,6 +94,14 @@ class StudyViews(abc.ABC):
 
         With conditions, the baseline is that under the same condition. ``low`` and ``high`` cover the seeds
         alone. The text shows the interval for the gap between the two optima, which decides the answer.
+
+        If a result is negative, the test divides a pair's results by their mean size instead of taking logarithms. A
+        result of 0 counts as half the least positive one. Accuracies and costs move in steps, so their variance counts
+        as at least (step / result)² / 12. Below an accuracy of 50 %, "equal" needs the accuracies themselves within
+        2 %. A pair with a run that diverged or missed the target is never equal.
+
+        Variants with different loss functions are judged by accuracy or R². Those with different tokenizers are not
+        compared by loss, accuracy or perplexity, which count by the token: measure something per byte instead.
 
         Args:
             format: as for ``table``.
@@ -135,6 +146,9 @@ class StudyViews(abc.ABC):
         **options: Unpack[Options],
     ) -> list[Path]:
         """Write the tables, figures, curves and protocol for a paper, and return the files.
+
+        Labels may hold Greek letters, and formulas between dollar signs with accents, fonts, fractions and common
+        signs. A formula with any other command stays text. Some fonts need the packages amsmath and amssymb.
 
         Args:
             folder: it may hold other files.
@@ -185,7 +199,8 @@ class StudyViews(abc.ABC):
         """Draw a metric in a panel for each horizontal axis.
 
         A line is the mean over a variant's seeds. Its band goes from the minimum to the maximum over these seeds; it is
-        neither a standard deviation nor a confidence interval.
+        neither a standard deviation nor a confidence interval. An exploding loss and the start of an accuracy are cut
+        off if they would flatten the other curves; ``ylim=(None, None)`` shows all.
 
         Args:
             metric: a column of the metrics; None for the ``default_headline_column``.

@@ -97,25 +97,38 @@ class StudyConfig(Plugin):
         conditions: changes of the same form, or named axes of them, such as ``{cohort size: {few: {cohort: 5}, many:
             {cohort: 20}}}``. Every variant runs under every condition, or combination of axes. What a condition sets
             is not tuned. It must not make variants equal: add to their lists with ``uplink: [NEW, ...]``.
+            Axes apply in order, and cannot set the same field. An axis needs a label that is not a field's name.
         seeds: runs of each variant, with seeds that count up from the experiment's. None for 8 to 40 with
             ``tune: true``, as the answer needs; for 15 after a written number of trials; and else for 1.
         plot: the figure's ``Panel``, such as ``{metric: accuracy, against: [round, bits_up]}``, or a list of them.
         columns: more columns of the metrics for the table, such as those of probes.
         target: a metric and its value, such as ``{accuracy: 0.9}``; the table then counts costs until a run first
-            reaches it. None counts those of whole runs.
+            reaches it. None counts those of whole runs. Runs still go on to their last round. Variants with the same
+            ``rounds`` are evaluated in the same rounds, and others keep their ``evaluate_every``.
         baseline: label of the variant from which the others' differences are taken; None for the first.
         tune: true to tune every variant first, on validation examples and other seeds; or the fields of the block
-            ``sweep`` for that, such as ``{trials: 32}``. A variant or condition may add spaces under ``over``.
+            ``sweep`` for that, such as ``{trials: 32}``. A variant or condition may add spaces under ``over``,
+            which also frees a field that is fixed for the comparison. ``search: random`` tries exactly the listed
+            values. A ``metric`` here also decides the verdict. Diagnostics run only in the compared runs, unless
+            tuning reads their columns. Trials keep their metrics, so tuning by one that was added needs ``--redo``.
         budget: a cost and its limit, such as ``{bits_up: 1e9}``, at which every run ends: rounds, bits_up, sim_seconds,
-            epsilon, or another budget of ``Stop``.
+            epsilon, or another budget of ``Stop``. A pilot run finds the rounds that it allows with each seed, and
+            noise that is set by ``epsilon`` is planned for those. ``Cosine`` and ``StableDecay`` then end with the
+            run, unless they end earlier or over 10 % beyond ``rounds``; a ``WarmUp`` keeps its length, up to half of
+            the run. With ``keep_state``, a torch scheduler's ``T_max``, ``total_steps`` or ``total_iters`` is
+            shortened too, and so is a parameter of your own code, such as ``total_rounds``, that equals ``rounds``.
+            Other schedules stay. If costs depend on training, as with ``Oort``, a run's length may differ from its
+            pilot's. Under a budget of ε below the one that the noise is planned for, the noise stays as written.
         concurrent: the most runs, or vectorised groups of them, that train at once; by default as many as fit.
         ablations: ``{of: LABEL, variants: {LABEL: CHANGES}}``: changes to a variant with its chosen values.
         sensitivity: ``{of: LABEL, over: {FIELD: [VALUES]}}``: that variant with one field changed at a time.
         at: a run's result: "last", the mean of its last evaluations such as ``{last: 5}``, or "best" by validation.
-            None for that of ``tune``, or "last".
+            None for that of ``tune``, or "last". With tuning, "best" ends a variant's runs at the best round of its
+            chosen trial. Without, each run counts up to its own best round by the first panel's metric.
         transpose: swap the rows and columns of the tables of results.
         max_runs: the most runs of the whole study, with its tuning. A look that might exceed them does not begin, and
-            the searches of the first look pause at their share. A higher number goes on from there.
+            the searches of the first look pause at their share. A higher number goes on from there. Pilot runs and
+            repeats of crashed runs do not count. Grids and Ray Tune's searchers cannot pause, and must fit.
     """
 
     variants: dict[str, Any]

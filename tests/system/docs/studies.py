@@ -73,13 +73,14 @@ def check(namespace, folder):
 def check_paper(namespace, folder):
     """The commands run, on digits and under one condition, and the rule is that of the formulas."""
     assert len((folder / "paper.yaml").read_text("utf-8").strip().splitlines()) <= 30
-    for line in commands(PAGE.split("## The experiments of a paper")[1].split("\n# Comparing")[0]):
+    section = PAGE.split("## The experiments of a paper")[1].split("\n## ")[0]
+    for line in commands(section):
         words = shlex.split(line)[1:]
         if words[0] == "verify":  # as in a new process
             del sys.modules["my_rules"]
         ended = CliRunner().invoke(app, words + (SMALL if "paper.yaml" in words else []))
         assert ended.exit_code == 0, (ended.output, ended.exception)
-    for name in re.findall(r"`([\w*-]+\.(?:tex|pdf|csv))`", PAGE.split("## The files of a paper")[1]):
+    for name in re.findall(r"`([\w*-]+\.(?:tex|pdf|csv))`", section.split("### The files of a paper")[1]):
         assert list((folder / "paper").glob(name)), name
 
     x, y = torch.randn(2, 8, 3, generator=torch.Generator().manual_seed(0))
