@@ -62,7 +62,8 @@ class RegimesConfig(Plugin):
 
     Args:
         along: the axis: the path of any field that holds a number, such as "cohort", "rounds" or "model.hidden.0"; or
-            "batch_size", "clients" or "local_steps".
+            "batch_size", "clients" or "local_steps". Along clients, the data are split again for each value; along
+            rounds, schedules are stretched with the run. "local.train.NAME" is a parameter of your training function.
         values: values of the axis in increasing order. Batches are examples of one client, at most all that it has.
         target: value of the metric to reach, whose cost is the measure. None with a ``budget``, and along rounds.
         metric: "loss" or "accuracy" on the test set, or a probe's metric. Settings are chosen on a tenth of each
@@ -72,9 +73,11 @@ class RegimesConfig(Plugin):
             "sim_seconds" (simulated time, for experiments with devices). None is "iterations" along batch sizes and
             clients if the experiment has ``local.steps``, else "rounds".
         steps: a grid of learning rates to try in place of ``over``, along an axis with a short name. They are the
-            server's if clients take one step of SGD and the server has an optimiser other than SGD.
+            server's if clients take one step of SGD and the server has an optimiser other than SGD. The grid lies
+            around the experiment's rate, later around the best rates so far, and is extended if one of its ends wins.
         seeds: runs of each trial, with seeds that count up from the experiment's. A test of laws takes as many more.
-        max_rounds: maximum rounds of a run.
+        max_rounds: maximum rounds of a run. Slow trials are cut short; if none reaches the target, the most promising
+            run again for up to so many rounds.
         examples_per_round: with one client, the number of examples that a round's local steps use (at least one step),
             so that rounds are comparable across batch sizes; None leaves the steps unchanged. If the target
             falls within the first three rounds, the search over ``steps`` takes shorter ones.
@@ -87,7 +90,8 @@ class RegimesConfig(Plugin):
         variants: experiments to compare, as changes to this one.
         over: the hyper-parameters to tune at each value: paths, or spaces by path as in a sweep. By default those of a
             tuned study; but only the learning rate, by the grid ``steps``, along a short name to a target, without
-            ``trials``, ``predict`` and ``at_once``.
+            ``trials``, ``predict`` and ``at_once``. The server's rate of ``Scaffold``, ``MimeLite`` and ``PFedMe`` is
+            tuned only if it is listed. A learning rate that is a schedule is scaled as a whole.
         trials: configurations to try at each value, and at the first three more for each hyper-parameter. By default 16
             for one, and 14 more for each further one.
         budget: a cost and its limit, such as ``{rounds: 100}`` or ``{tokens_seen: 1e7}``. The measure is then the
@@ -96,7 +100,8 @@ class RegimesConfig(Plugin):
         law: the form of the laws of the settings. "auto" is "saturating" along batch sizes, clients and the cohort, and
             else "power", unless the other form fits far better.
         tolerance: the share of the cost, loss or error that the settings of a law may lose against tuned ones; trials
-            that lose less enter the law. None takes it from the noise of the seeds.
+            that lose less enter the law. None takes it from the noise of the seeds: two standard errors of a
+            difference between trials, and in the test at least 10 % of a cost or 2 % of a loss.
         concurrent: the most runs, or vectorised groups of them, that train at once; by default as many as fit.
         at_once: trials that the search at a value proposes at once; 3 by default. More are for a large machine: each
             run then has its own process, and a single hyper-parameter is tuned at two values side by side. Unlike
