@@ -1,5 +1,6 @@
 """Prints the paths whose slow tests ``.ci/run`` runs: ``python -m tests.support.changed_tests COMMIT``."""
 
+import ast
 import subprocess
 import sys
 from pathlib import Path
@@ -12,6 +13,15 @@ ELSEWHERE = {
     "tuning/papers/": ("test_papers.py",),
 }
 """Further ones there, by the folder that they test."""
+
+
+def code_of(source):
+    """A module's syntax without comments and docstrings. The unmarked tests and those of the manual read these."""
+    tree = ast.parse(source)
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+            node.value.value = ""
+    return ast.dump(tree)
 
 
 def mirror(file):
@@ -38,6 +48,12 @@ def paths_for(changed):
 
 
 if __name__ == "__main__":
-    git = lambda *words: subprocess.check_output(["git", *words], cwd=ROOT, text=True).splitlines()
-    changed = git("diff", "--name-only", "--no-renames", sys.argv[1], "--")
-    print(*paths_for(changed + git("ls-files", "--others", "--exclude-standard")))
+    git = lambda *words: subprocess.check_output(["git", *words], cwd=ROOT, encoding="utf-8")
+    differing = lambda *words: git("diff", "--name-only", "--no-renames", sys.argv[1], *words).splitlines()
+    reworded = {
+        file
+        for file in differing("--diff-filter=M", "--", "*.py")
+        if code_of(git("show", f"{sys.argv[1]}:{file}")) == code_of((ROOT / file).read_bytes())
+    }
+    changed = differing("--") + git("ls-files", "--others", "--exclude-standard").splitlines()
+    print(*paths_for([file for file in changed if file not in reworded]))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.changed_tests import paths_for
+from tests.support.changed_tests import code_of, paths_for
 
 
 @pytest.mark.parametrize(
@@ -26,3 +26,9 @@ def test_a_change_adds_the_tests_that_mirror_it(file, added):
     always = set(paths_for([]))
     assert {"tests/system/test_pages.py", "tests/system/reference"} <= always
     assert set(paths_for([file])) == always | added
+
+
+def test_only_docstrings_and_comments_do_not_count_as_a_change():
+    source = 'def greet():\n    """Doc."""\n    return "hello"  # why\n'
+    assert code_of(source) == code_of(source.replace("Doc", "Other").replace("why", "because"))
+    assert code_of(source) != code_of(source.replace("hello", "bye"))
