@@ -2,7 +2,7 @@
 
     python examples/custom_rules/personal_methods.py
 
-They use only what docs/reference/details/personal.md describes.
+They use only what docs/rules.md and docs/reference/parts.md describe.
 Shapes: C clients, B examples, K classes, D features, P parameters.
 """
 

@@ -1,4 +1,4 @@
-"""Personalised methods under label skew and under rotation. docs/personal.md has the results on MNIST.
+"""Personalised methods under label skew and under rotation. docs/personal.md has the figures for MNIST.
 
     python examples/non_iid/personal_study.py DIR [--all] [--settings mnist-labels cifar10-rotated] [--seeds 5]
 
@@ -8,6 +8,39 @@ With --all the tables have 17 methods, and the figures still show the five.
 A tuned study chooses each method's learning rate on validation examples with seed 0, and compares the methods on
 the seeds from 1 on. The command prints three tables. Its figures and finished runs are in runs/personal_study, so you
 can interrupt the command and repeat it.
+
+These are the results of --all on MNIST, by raysim 0.5.0:
+
+- Twenty clients share 7,500 images, and 500 more are public. Each tests on 30 % of its images, and validates on 15 %.
+- In mnist-labels, the labels are skewed (Dirichlet, alpha = 0.1). In mnist-rotated, the images have four rotations.
+- All methods train an MLP with 64 hidden units, for 30 rounds of 8 steps. FedMD does not pretrain.
+- Each method uses the best of six learning rates. Its other hyper-parameters are not tuned.
+
+The first row is FedAvg's accuracy on the clients' test examples. The other rows are differences from it in percentage
+points, paired over five seeds, with 95 % confidence intervals.
+
+    clients' mean         mnist-labels   mnist-rotated
+    FedAvg                      89.3 %          77.8 %
+    FedAvg, fine-tuned      +5.2 ± 1.0      +1.5 ± 1.2
+    alone                   +2.6 ± 1.7      +3.6 ± 0.8
+    MOON                    -0.2 ± 0.4      -1.3 ± 1.0
+    FedLC                   -3.0 ± 2.8      +0.0 ± 0.5
+    FedDF                   -2.4 ± 3.2      -2.9 ± 1.5
+    FedGen                  +0.3 ± 0.4      -0.8 ± 1.0
+    FedRep                  +4.9 ± 1.5      +5.5 ± 0.8
+    FedRoD                  +5.5 ± 1.0      +4.0 ± 0.9
+    PerFedAvg               +0.5 ± 0.7      +0.3 ± 0.6
+    FedAMP                  +2.9 ± 1.5      +3.9 ± 0.9
+    IFCA                    +1.0 ± 1.4     +11.4 ± 1.5
+    CFL                     +0.1 ± 0.5     +11.2 ± 0.8
+    FedProto                +2.1 ± 1.6      +4.1 ± 1.1
+    FedMD                   +2.6 ± 0.7      +2.4 ± 0.9
+    HeteroFL                -2.6 ± 0.8     -13.9 ± 2.6
+    FjORD                   -1.3 ± 0.9      -8.7 ± 1.4
+
+The methods for one global model (MOON, FedLC, FedDF, FedGen) gain nothing here. FedProto and FedMD send less than a
+fiftieth of the bits, but hardly beat training alone, or lose to it. HeteroFL and FjORD give the slow clients a quarter
+of the width. They save time and bits, and lose accuracy.
 """
 
 import argparse

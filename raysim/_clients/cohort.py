@@ -451,6 +451,9 @@ class Cohort:
     ) -> Tensor:
         """Train locally and return the trained rows, [C, P], which may be changed.
 
+        A client function may train in several phases. Each takes simulated time, and a step of some layers costs as
+        much as a step of all. Running statistics change in frozen layers too. ``train_loss`` is that of the last phase.
+
         Args:
             start: where clients start, one row [P] for all or rows [C, P].
             term: a ``Term`` that is added to every client's loss.
@@ -462,9 +465,12 @@ class Cohort:
                 from the steps before only with ``Local.keep_state``. A number takes so many steps on new batches.
             only: names or patterns, such as ``head.*``, of the parameters that move; None for all.
             epochs: train for so many epochs on new batches, whatever the length of ``Local``.
-            on: inputs [N, ...] and targets [N, ...] on which all clients train, in place of their own examples.
+            on: inputs [N, ...] and targets [N, ...] on which all clients train, in place of their own examples. They
+                are not augmented. With ``loss``, the targets may be any tensor, such as logits, or None.
             loss: a ``parts.loss`` in place of the experiment's. Its passes through networks take simulated time.
             where: the clients that train, bool [C]. The others stay as they are, and their work is not counted.
+                They still send what the client function returns. Under deadlines and devices that fail, their work
+                still takes time, and the run warns.
         """
         part = Phase.of(self.worker, self.tasks, epochs, steps, on)
         step = self._step_for_phase(self._step(optimizer, lr, term, pull), part, only)

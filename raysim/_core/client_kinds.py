@@ -57,6 +57,13 @@ class ModelWithKinds(Model):
 
     Subclasses have two fields: ``shares``, the share of the clients for each kind or None for equal ones, and
     ``assign``.
+
+    Write a rule as for one network. ``server.x_P`` holds the weights of all kinds, and a client function sees one kind
+    at a time. Of a value [..., P], a client downloads and receives only the entries of its network. ``Clients.mean``
+    and ``sum`` of results [C, ..., ``cohort.P``] take each weight over the sampled clients that have it, and give 0 if
+    none has. Use ``Clients.participation`` in place of ``number / total``. Any other message must have the same shape
+    for all kinds. Compressors treat each kind's weights as a whole model. ``Devices.step_seconds`` and
+    ``example_seconds`` apply to the costliest network, and the others take ``Kinds.cost_G`` times as long.
     """
 
     shares: tuple[float, ...] | None

@@ -121,6 +121,10 @@ class Optimizer(Plugin):
     Operations act on the last axis, so that the same code serves one row, a thousand
     rows and the server's single row. A field that is a number may also be a column [C, 1] with a number for each row,
     in vectorised runs. So multiply by it, and do not pass it as ``alpha``.
+
+    The state is reset in every round, unless ``Local.keep_state`` holds. State that lasts for one round may hold
+    anything. Kept state is what ``init`` made at a client's first training. Every run tries your local optimiser on two
+    made-up clients. If the step of one depends on the other, the run warns and uses blocks of one client.
     """
 
     searches: ClassVar[bool] = False
@@ -178,6 +182,9 @@ class Optimizer(Plugin):
 
     def step(self, objective: StepLoss, x_CP: Tensor, state: Rows, lr: Coefficient) -> Tensor:
         """Take one step on an objective, and return loss_C before the step.
+
+        An optimiser that overrides this works on clients only. It skips a client's step by not asking for its loss; see
+        ``StepLoss.picked``. Such a step is not counted as work, except under asynchronous rules.
 
         Args:
             objective: the clients' losses, on the same batch however often they are computed.

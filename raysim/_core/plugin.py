@@ -88,7 +88,9 @@ class Plugin:
 
     tuned_fields: ClassVar[dict[str, Any]] = {}
     """The hyperparameters that a tuned study tunes, each with its scale: "log", "linear", or "complement" for the
-    logarithm of 1 - x; or with a space as in a sweep. An optimiser's ``lr`` needs no entry."""
+    logarithm of 1 - x; or with a space as in a sweep. An optimiser's ``lr`` needs no entry. Nor do
+    ``lr``, ``learning_rate`` and names such as ``head_lr`` of a torch optimiser, a scheduler or a training function. A
+    scheduler's ``max_lr`` takes the place of the optimiser's rate."""
 
     neutral_values: ClassVar[dict[str, Any]] = {}
     """The values of tuned hyperparameters with which the component is a simpler method, such as ``{"lr": 1.0}`` for a

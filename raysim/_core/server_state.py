@@ -335,7 +335,10 @@ class Server:
         return vars(self).get("_deferred") or self.x_P
 
     def at(self, x_P: Tensor | Deferred, **state: Any) -> Server:
-        """The server after a round that ended at ``x_P``, with these entries of its state replaced."""
+        """The server after a round that ended at ``x_P``, with these entries of its state replaced.
+
+        Entries may be tensors, arrays, numbers, strings and None, also in lists, tuples, deques and dictionaries.
+        """
         return type(self)(x_P, self.round, self.state.updated(state), self.statistics)
 
     def step(self, optimizer: Optimizer | None, grad_P: Tensor, **state: Any) -> Server:

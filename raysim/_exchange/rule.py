@@ -30,6 +30,15 @@ class Rule(RuleTraits):
     """An aggregation rule: what clients and server compute and exchange in a round.
 
     A rule defines ``round``. The attributes of ``RuleTraits`` tell raysim what it needs and what to refuse.
+
+    A row ends with the running statistics of batch normalisation, at 32 bits each. Terms, compressors and your
+    optimisers never see them. Gradients and updates have zeros there: raysim averages the clients' changes with the
+    weights of the exchange (equal ones for ``sum`` and ``rows``), and writes them into ``server.x_P`` after the round.
+    Trained rows have their own statistics, which are mixed and fetched like weights. See also ``several_models``.
+
+    Within an exchange, each step's batch changes the statistics once. If a client trains several times, only the last
+    training counts, unless it continues from the result of ``Cohort.train``. A gradient on all examples changes those
+    of the global model only in a round without steps. They carry over from exchange to exchange.
     """
 
     ignores_local_lr: ClassVar[bool] = False
@@ -65,7 +74,10 @@ class Rule(RuleTraits):
         return cohort.train(server.x_P)
 
     def personal_models(self, cohort: Cohort, server: Server) -> Tensor:
-        """Return the model that each client uses between rounds, [C, P], or [P] if it is the server's."""
+        """Return the model that each client uses between rounds, [C, P], or [P] if it is the server's.
+
+        It may compute, as with ``Cohort.loss`` or ``train``. This takes no simulated time and changes no state.
+        """
         return cohort.state.rows("model", server.x_P) if self.own_models else server.x_P
 
     def weight_factors(self, kind: Kind) -> Tensor | None:

@@ -20,12 +20,13 @@ from raysim import parts
 from raysim._experiment import config
 from raysim._experiment.config.registry import KINDS
 from tests.system.docs import ROOT, whole_text
-from tests.system.docs.own_code import code_of
+from tests.system.docs.own_code import code_of, example
 
 EXPORTED = {name: getattr(parts, name) for name in parts.__all__}
 BASES = [
     c for c in EXPORTED.values() if inspect.isclass(c) and issubclass(c, (parts.Plugin, parts.LoggerRun))
 ]
+CONTINUED = ("more_parts", "more_rules", "against_a_plain_loop")
 HANDLES = {
     "arrivals": parts.Arrivals,
     "clients": parts.Clients,
@@ -45,7 +46,7 @@ def functions(cls, only=None):
 
 
 def called_on_pages():
-    text = whole_text("rules.md") + whole_text("parts.md")
+    text = whole_text("rules.md") + whole_text("parts.md") + "".join(map(example, CONTINUED))
     for word, cls in HANDLES.items():
         used = set(re.findall(rf"\b{word}\.(\w+)", text))
         yield from (function for base in cls.__mro__ for function in functions(base, used))
@@ -106,7 +107,7 @@ def test_pages_examples_and_notebooks_import_only_what_is_public():
     inside = [
         f"{file.relative_to(ROOT)}: {module} {name}"
         for file, module, name in imported_on_pages()
-        if name not in public.get(module, ()) and file.name not in ("upgrading.md", "development.md")
+        if name not in public.get(module, ()) and file.name not in ("CHANGELOG.md", "CONTRIBUTING.md")
         if not of_papers(file) or name in EXPORTED
     ]
     assert inside == []
@@ -124,6 +125,8 @@ def test_a_module_with_a_short_name_is_imported_by_it(name):
 def test_a_type_checker_accepts_the_examples_and_finds_a_mistake(tmp_path):
     for page in ("parts", "rules"):
         (tmp_path / f"my_{page}.py").write_text(code_of(f"{page}.md"), "utf-8")
+    for name in CONTINUED:
+        (tmp_path / f"{name}.py").write_text(example(name), "utf-8")
     (tmp_path / "wrong.py").write_text(code_of("parts.md").replace("clients.mean(", "clients.mien("), "utf-8")
     settings = {"typeCheckingMode": "standard", "extraPaths": [str(ROOT)], "reportPrivateImportUsage": False}
     (tmp_path / "pyrightconfig.json").write_text(json.dumps(settings))

@@ -419,7 +419,8 @@ class Clients(RoundLedger):
     def write(self, name: str, value: Tensor) -> None:
         """Set a buffer or a frozen weight of the global model at the end of the round. ``module`` reads them.
 
-        The first call may begin the run again, with this tensor as a part of the model's row.
+        The first call may begin the run again, with this tensor as a part of the model's row. Clients then train on
+        plain copies of the network. They receive the tensor with the model, and send it only if training changes it.
 
         Args:
             name: as in the network's ``state_dict``.
@@ -435,7 +436,11 @@ class Clients(RoundLedger):
         return public_examples(self.dataset)
 
     def server_model(self, x_P: Tensor) -> ServerModel:
-        """A new network with these parameters for the server to call and train, on the CPU and in simulated time."""
+        """A new network with these parameters for the server to call and train, on the CPU and in simulated time.
+
+        The global model plus a client's update gets that client's running statistics, and plus a mean update their
+        mean, as in ``module``. Under ``ByClient``, ``head`` is that of the last kind only.
+        """
         return self._cpu_server_context.server_model(self._fill_running_statistics(x_P))
 
     def _fill_running_statistics(self, value: Any) -> Any:
@@ -535,7 +540,8 @@ class Clients(RoundLedger):
         Args:
             function: a client function; may return several tensors of rows as a tuple.
             shared: values for all clients. Tensors and arrays count as downloads of 32 bits a number, each once a
-                round; of a ``Table`` one row counts, and a ``Message`` gives its own length. Plain numbers are free.
+                round; of a ``Table`` one row counts, and a ``Message`` gives its own length. Plain numbers are free,
+                and so are tensors without dimensions. A tensor that has changed counts again.
             uniform: give all clients the same weight instead of their number of examples.
             measure: only measure: no bits are counted, and rows that clients keep do not change.
             compressor: the rule's own compressor, after the experiment's uplink.
@@ -696,6 +702,8 @@ class Clients(RoundLedger):
 
     def neighbours(self, name: str | Callable[..., Tensor], matrix_CC: csr_array, *shared: Any) -> Table:
         """Send rows to the clients' neighbours, who may read them one by one. Each edge counts as one message.
+
+        Unlike with ``mix``, the runs of a sweep are then not vectorised.
 
         Args:
             name: name of rows that clients keep, which all neighbours get. Or a client function that returns another
