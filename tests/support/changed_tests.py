@@ -28,7 +28,8 @@ def mirror(file):
     """A changed test file itself, or the nearest folder of tests that mirrors the file's; else None."""
     path = Path(file)
     top = path.parts[0]
-    if top not in ("raysim", "tuning", "cluster", "tests"):
+    is_of_manual = path.suffix == ".md" or file.startswith("tests/system/docs/")
+    if is_of_manual or top not in ("raysim", "tuning", "cluster", "tests"):
         return None
     if top == "tests" and path.match("test_*.py"):
         return file if (ROOT / file).exists() else None

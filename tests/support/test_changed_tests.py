@@ -20,6 +20,8 @@ from tests.support.changed_tests import code_of, paths_for
         ("tests/system/gpu/test_first.py", set()),
         ("raysim/parts.py", set()),
         ("docs/rules.md", set()),
+        ("cluster/README.md", set()),
+        ("tests/system/docs/rules.py", set()),
     ],
 )
 def test_a_change_adds_the_tests_that_mirror_it(file, added):
