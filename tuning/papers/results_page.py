@@ -1,6 +1,6 @@
 """Write the results of all papers into a page.
 
-The manual has marked parts for each folder of papers: an overview, and a section for each paper. A paper that takes
+The page has marked parts for each folder of papers: an overview, and a section for each paper. A paper that takes
 long has a mark of its own instead. Only marked parts are replaced. Where there is no such page, the results get one of
 their own beside that folder.
 """
@@ -24,7 +24,7 @@ from raysim._core.plugin import ConfigError
 from .paper import Results
 from .read_paper_files import PUBLISHED
 
-MANUAL, MORE = Path("docs") / "papers.md", Path("examples") / "papers" / "README.md"
+PAGE = Path("examples") / "papers" / "README.md"
 SIGN = "<!-- written by `raysim papers`"
 """Beginning of every mark, by which the command knows a page that it may write to."""
 PARTS, END = ("overview", "sections"), "<!-- end -->"
@@ -33,7 +33,7 @@ PARTS, END = ("overview", "sections"), "<!-- end -->"
 def results_page_path(folder: Path) -> Path:
     """Return the page for the results of a folder of papers."""
     own = (folder.parent / ("PUBLISHED" if folder == PUBLISHED else "RESULTS")).with_suffix(".md")
-    return next((page for page in (MANUAL, MORE) if _has_marked_sections(_read_page(page), folder)), own)
+    return PAGE if _has_marked_sections(_read_page(PAGE), folder) else own
 
 
 def _read_page(page: Path) -> str:
@@ -41,21 +41,21 @@ def _read_page(page: Path) -> str:
 
 
 def has_paper_section(file: Path) -> bool:
-    """Return whether the manual has a marked part for the paper in this file alone."""
-    return _section_regex(file, "results").search(_read_page(MANUAL)) is not None
+    """Return whether the page has a marked part for the paper in this file alone."""
+    return _section_regex(file, "results").search(_read_page(PAGE)) is not None
 
 
 def write_paper_section(file: Path, results: Results) -> None:
-    """Replace the manual's part for one paper, whose figure is beside its file.
+    """Replace the page's part for one paper, whose figure is beside its file.
 
     Raises:
         ConfigError: the page cannot be written.
     """
     if not has_paper_section(file):
-        raise _missing_markers_error(MANUAL)
-    figure = Path(os.path.relpath(file.with_suffix(".png"), MANUAL.parent)).as_posix()
+        raise _missing_markers_error(PAGE)
+    figure = Path(os.path.relpath(file.with_suffix(".png"), PAGE.parent)).as_posix()
     section = _format_paper_section(file.stem, results, figure, f", by raysim {version('raysim')}")
-    _write_page(MANUAL, _replace_section(MANUAL.read_text(encoding="utf-8"), file, "results", section))
+    _write_page(PAGE, _replace_section(PAGE.read_text(encoding="utf-8"), file, "results", section))
 
 
 def write(page: Path, folder: Path, results: Mapping[str, Results]) -> None:
@@ -71,7 +71,7 @@ def write(page: Path, folder: Path, results: Mapping[str, Results]) -> None:
     """
     text = page.read_text(encoding="utf-8") if page.exists() else ""
     if not _has_marked_sections(text, folder):
-        if page in (MANUAL, MORE):
+        if page == PAGE:
             raise _missing_markers_error(page)
         text = _empty_page(folder)
     figures = Path(os.path.relpath(folder, page.parent))

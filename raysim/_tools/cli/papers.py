@@ -63,9 +63,8 @@ def papers(
 ) -> None:
     """Test the claims of papers: print a table of verdicts and draw a figure for each.
 
-    With the usual scale and seeds, results also replace those in the manual: a paper's own part of docs/papers.md if
-    it ran with --data, and examples/papers/README.md if all papers ran. Without that page, they go to the folder
-    examples.
+    With the usual scale and seeds, results also replace those in examples/papers/README.md: a main paper's if it ran
+    with --data, and the others' if all papers ran. Without that page, they go to the folder examples.
     """
     if TYPE_CHECKING:  # type checkers know these files by their folder only
         from tuning import papers as claims
@@ -105,7 +104,7 @@ def papers(
         save_figure_and_print(results[name].figure(), pictures[name])
         if name in apart:
             results_page.write_paper_section(files[name], results[name])
-            typer.echo(str(results_page.MANUAL))
+            typer.echo(str(results_page.PAGE))
     if page is not None:
         results_page.write(page, source, {name: results[name] for name in listed})
         typer.echo(str(page))

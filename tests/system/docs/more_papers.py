@@ -7,7 +7,7 @@ from tuning.papers import results_page
 
 
 def text():
-    return (ROOT / results_page.MORE).read_text(encoding="utf-8")
+    return (ROOT / results_page.PAGE).read_text(encoding="utf-8")
 
 
 def section(name):

@@ -1,8 +1,8 @@
-"""Both pages of results have the words of the papers' files as they are now, and the command can write to them."""
+"""The page of results has the words of the papers' files as they are now, and the command can write to it."""
 
 import re
 
-from tests.system.docs import DOCS, ROOT, more_papers
+from tests.system.docs import ROOT, more_papers
 from tuning.papers import read_paper_files, results_page
 
 
@@ -14,14 +14,13 @@ def require_words(paper, written):
 
 
 def check(namespace, folder):
-    (folder / "docs").symlink_to(DOCS)
     check_main_papers()
     check_smaller_papers()
 
 
 def check_smaller_papers():
     for source in read_paper_files.FOLDER, read_paper_files.PUBLISHED:
-        assert results_page.results_page_path(source) == results_page.MORE
+        assert results_page.results_page_path(source) == results_page.PAGE
         for name, file in read_paper_files.find_papers(folder=ROOT / source).items():
             if not (paper := read_paper_files.read(file)).studies:
                 assert f"| [{name}](#{name}) | {paper.summary}" in more_papers.text()
@@ -29,7 +28,7 @@ def check_smaller_papers():
 
 
 def check_main_papers():
-    text = (DOCS / "papers.md").read_text(encoding="utf-8")
+    text = more_papers.text()
     for file in read_paper_files.find_papers(folder=ROOT / read_paper_files.FOLDER).values():
         paper, file = read_paper_files.read(file), file.relative_to(ROOT)
         assert results_page.has_paper_section(file) == bool(paper.studies)

@@ -117,8 +117,7 @@ def manual():
         for part in ("overview", "sections")
         for folder in ("papers", "published")
     ]
-    Path("docs").mkdir()
-    file = Path("docs/papers.md")
+    file = Path("examples/papers/README.md")
     file.write_text("\nby hand\n".join(["# Title", *marks, ""]))
     return file
 
@@ -129,7 +128,7 @@ def test_only_the_marked_parts_of_the_manual_are_replaced(here):
     assert call("papers") == 0
     page = file.read_text(encoding="utf-8")
     assert [page.count(words) for words in ("by hand", "old published", "old papers")] == [5, 2, 0]
-    assert "(../examples/papers/steps.png)" in page
+    assert "(steps.png)" in page
     assert not Path("examples/RESULTS.md").exists()
 
 

@@ -185,21 +185,20 @@ def test_mistakes_name_their_cause(here):
 def test_only_a_run_on_real_data_replaces_the_papers_part(here, capsys):
     (FOLDER / "study.yaml").write_text(EXPERIMENT + STUDY.partition("  tune:")[0])
     mark = "<!-- written by `raysim papers`: {} of examples/papers{} -->\nold\n<!-- end -->\n"
-    Path("docs").mkdir()
-    page, more = Path("docs/papers.md"), FOLDER / "README.md"
-    page.write_text(before := f"## Heading\n{mark.format('results', '/tuned.py')}by hand")
-    more.write_text(mark.format("overview", "") + mark.format("sections", ""))
+    page, own = FOLDER / "README.md", f"## Heading\n{mark.format('results', '/tuned.py')}by hand\n"
+    page.write_text(own + mark.format("overview", "") + mark.format("sections", ""))
     for options in ((), ("--data", ".", "--scale", "short"), ("--data", ".", "--seeds", "1")):
         assert call("papers", *options) == 0
         assert ("no verdicts" in capsys.readouterr().out) == (not options)
-        assert page.read_text() == before
+        assert page.read_text().startswith(own)
         assert not (FOLDER / "tuned.png").exists()
-    assert "old" not in more.read_text()
-    assert "tuned" not in more.read_text()
+    others = page.read_text().removeprefix(own)
+    assert "old" not in others
+    assert "tuned" not in others
     assert call("papers", "tuned", "--data", ".") == 0
     text = page.read_text(encoding="utf-8")
     assert text.startswith("## Heading\n")
-    assert text.endswith("(../examples/papers/tuned.png)\n\n<!-- end -->\nby hand")
+    assert text.endswith("(tuned.png)\n\n<!-- end -->\nby hand\n" + others)
     assert f"With 2 seeds, by raysim {rs.__version__}:" in text
     assert (FOLDER / "tuned.png").exists()
 
