@@ -1,4 +1,4 @@
-"""Sphinx's settings for the manual as a site with search. development.md has the command."""
+"""Sphinx's settings for the manual as a site with search. CONTRIBUTING.md has the command."""
 
 import os
 import re

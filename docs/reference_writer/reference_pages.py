@@ -145,9 +145,6 @@ def _index_page() -> Iterator[str]:
         "terminal, `raysim describe FedProx` shows one component, and `raysim describe bits_up` one column."
     )
     yield markdown.bullet_list(f"[{title}]({name}): {about}." for name, (title, about) in TITLES.items())
-    yield markdown.bullet_list(
-        ["[Edge cases and details](details/README.md): what the pages of the guide leave out."]
-    )
     yield "## Reading an entry"
     yield markdown.paragraph(
         "A component has a name and fields, which are the same in Python and in YAML: `rs.rules.FedProx(mu=0.1)`, "

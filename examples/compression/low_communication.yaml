@@ -32,7 +32,8 @@
 #
 # With the next command, one client in eight fails within 30 steps, and joins again in the next round:
 #
-#   raysim compare examples/compression/low_communication.yaml devices.dropout=0.125 devices.dropout_steps=30 --folder runs/failing --out failing.png
+#   raysim compare examples/compression/low_communication.yaml devices.dropout=0.125 devices.dropout_steps=30 \
+#     --folder runs/failing --out failing.png
 #
 # Final losses hardly change. But a client that joins fetches the model and the optimisers' state uncompressed. On slow
 # links, that can take longer than the rounds' own messages. SparseLoCo loses its lead, and three seeds show no winner

@@ -58,6 +58,10 @@ class Execution(Plugin):
     ``Placement.threads`` threads. Its results are bit-identical on any number of threads. With cross-entropy or squared
     error they are so on any CPU too; torch computes other losses.
 
+    A run ignores your program's autocast, grad mode, default dtype and device, threads, flushing of denormal numbers,
+    TF32 and cuDNN's search, and restores them afterwards. It keeps your choice of kernels, and sends that to all
+    processes. Anomaly detection and hooks that observe operations act only in your own process.
+
     Paper: none.
 
     Args:
@@ -67,7 +71,9 @@ class Execution(Plugin):
         precision: "auto" is PyTorch's default: float32, except that NVIDIA's GPUs since Ampere convolve in TF32, with
             11 significant bits. "float32" is strict everywhere. With "tf32" GPUs multiply matrices in TF32 too.
             "bfloat16" is torch's autocast: local training then computes the network with 8 significant bits, several
-            times faster on recent GPUs; client rows, optimisers, sums and evaluation are as with "auto".
+            times faster on recent GPUs; client rows, optimisers, sums and evaluation are as with "auto". Set
+            ``torch.backends.fp32_precision`` before a GPU run with "float32": afterwards it no longer reaches your own
+            convolutions.
         deterministic: whether GPUs use algorithms that give bit-identical results each time, where torch has them, and
             warn where it has none. False is faster for some networks. CPUs always give bit-identical results.
         cudnn_benchmark: whether cuDNN times its algorithms for each shape of batch and takes the fastest, as with

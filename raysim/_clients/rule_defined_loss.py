@@ -60,7 +60,9 @@ def loss(function: Callable[..., Tensor], *values: Any, per_example: bool = Fals
 
     Args:
         function: ``function(net, x_B, y_B, *values)`` gets one client's ``Net`` and batch. It returns the loss of each
-            example, [B], or their mean. Torch's random functions draw from the step's key in it.
+            example, [B], or their mean. Torch's random functions draw from the step's key in it. For ``multinomial``,
+            take the ``argmax`` of ``p / torch.empty_like(p).exponential_()``. Where torch's optimiser or your function
+            trains, torch's generator draws, seeded for each client.
         values: what all clients share, such as tensors and numbers; ``Each``; or ``Frozen``.
         per_example: the function returns the loss of each example, and that depends on no other example nor on their
             number, except through the network. A GPU and the backend ``fused`` then pad the batches, and compute all

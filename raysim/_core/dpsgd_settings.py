@@ -22,6 +22,13 @@ class DPSGD(Plugin):
     Each client pays for its own gradients at its own q. The accountant adds them up, for data sets
     that differ by adding or removing one example. The metric "example_epsilon" is the ε of the client that lost most.
 
+    ``Local.epochs`` only sets the number of steps. Augmentations and objectives apply to each example before clipping.
+    A rule that needs all clients ends when the first has no budget left. With asynchronous rules or "equal time" the
+    noise is planned for equally fast clients; a round in which a faster one would overspend is undone and ends the run.
+
+    A batch takes one backward pass if all parameters are in linear layers, convolutions without groups, embeddings,
+    ``LayerNorm`` and ``GroupNorm``. In other networks each example passes alone, which is several times slower.
+
     Paper: Abadi, Chu, Goodfellow, McMahan, Mironov, Talwar, Zhang, Deep Learning with Differential Privacy, 2016,
     https://arxiv.org/abs/1607.00133
 

@@ -39,6 +39,26 @@ class Local(Plugin):
     order. Steps continue through such epochs. With ``batch_size=None`` every step uses all of the client's data, in
     stored order.
 
+    The order "across rounds" does not depend on how the steps are divided into rounds. Each client has its own epochs,
+    and keeps its place if it skips a round, is late or fails. Two models on a round's batches, as in ``Ditto``, see the
+    same ones; further trainings, as in ``PerFedAvg``, have their own epochs. Steps that a rule leaves out are skipped.
+
+    The arguments of ``train`` are matched by name, whatever their case and underscores. The model is ``model``,
+    ``net``, ``network``, ``module`` or the first parameter that is left. The loader is ``loader``, ``dataloader``,
+    ``dl``, ``batches``, ``data`` or the next one; these names after ``val_`` or ``test_`` get the further loaders.
+    raysim never replaces a parameter that you set. Its own loaders yield pairs (x, y) on the model's device, and a
+    regression target has the shape [outputs]. A returned list gives its mean, and an integer in a tuple the column
+    ``train_examples``; only in Flower's (arrays, examples, metrics) is that the client's weight.
+
+    A function for ``optimizer`` whose first parameter is ``params`` receives the trainable parameters. An optimiser
+    that needs a closure gets one. A scheduler is short if ``T_max``, ``total_steps``, ``total_iters`` or its milestones
+    fit into a round; without these, if it reaches 0 or takes ``client``. In ``train``, a longer one follows the
+    client's own rounds. Under a scheduler, ``clients.lr`` is the mean rate of the cohort's steps.
+
+    raysim's own optimiser takes the steps of an unchanged ``SGD``, ``Adam``, ``AdamW`` or ``Adagrad`` of torch. Results
+    are torch's within rounding, but dropout draws other masks. If an audit finds a difference, the run warns and
+    restarts with torch. A scheduler that changes more than rates, as ``OneCycleLR`` does by default, stays with torch.
+
     Paper: none; the local loop of every method.
 
     Args:
@@ -70,6 +90,7 @@ class Local(Plugin):
             declare how long it takes, where that must be known beforehand.
         clip_norm: largest norm of a client's gradient in a step, above 0, as ``clip_grad_norm_`` limits it: of all
             layers together, with the rule's term and before weight decay. None for no limit.
+            Under ``SAM`` it limits the second gradient. Gradients on all of a client's data are not clipped.
         accumulate: batches per step, at least 1. They pass through the network one after the other, and the step uses
             the mean gradient over their examples. The last step of an epoch may have fewer.
         layers: other learning rates, weight decays or optimisers for some layers, as a list of ``Layers``.

@@ -499,7 +499,8 @@ class Result:
         Returns:
             The rows with a column "predicted NAME" in the labels or unit of the target column, and for classes a column
             "predicted NAME, probability". Rows with a missing number get no prediction, unless ``Table.missing`` is
-            "mean" or "median"; nor do rows without text.
+            "mean" or "median"; nor do rows without text. A column that has the name of a prediction gets an underscore
+            at its end.
 
         Raises:
             ConfigError: the experiment's data is not a ``Table``.
@@ -532,7 +533,8 @@ class Result:
         layers that the base's checkpoint lacks. For ``TextEncoder``, with or without adapters, it holds the whole
         network, its tokenizer and the names of the classes, for ``transformers.pipeline("text-classification", path)``.
         For ``Decoder``, which becomes a Llama, and for a causal language model of transformers, it holds the network
-        and the data's tokenizer, for ``transformers.pipeline("text-generation", path)``.
+        and the data's tokenizer, for ``transformers.pipeline("text-generation", path)``. Where transformers would
+        alter the tokenizer, as for Qwen2, it is saved in the subfolder ``tokenizer``, with a warning.
 
         What is written is first loaded by its reader (safetensors, torch, onnxruntime, peft or transformers) and
         compared with the network. If they differ, nothing is written, and an earlier file stays.

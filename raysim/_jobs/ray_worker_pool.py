@@ -1,6 +1,6 @@
 """The pool of a job's processes on Ray. It grows with the calls that wait, and gives back what it does not need.
 
-They are actors rather than plain tasks or trials of Ray Tune; ``docs/development.md`` gives the reasons.
+They are actors rather than plain tasks or trials of Ray Tune; ``docs/design.md`` gives the reasons.
 """
 
 from __future__ import annotations

@@ -52,7 +52,8 @@ def check(simulation: Simulation, *, skip: Collection[str] = (), raises: bool = 
     """Check that an experiment's custom components keep the invariants of the built-in ones.
 
     A copy with six clients, a few examples each and four rounds runs in several ways that must agree. It runs on the
-    CPU of this process, and what it does to your variables and random generators is undone.
+    CPU of this process, and what it does to your variables and random generators is undone. If state seems dropped, but
+    the copy does not reach every line of your functions, ``writing`` is not tried, and the report names the line.
 
     Args:
         simulation: the experiment.

@@ -159,7 +159,7 @@ def test_only_run_uses_what_simulation_imports_from_above():
 
 
 def test_the_ways_of_a_round_and_a_sweep_name_real_functions():
-    named = re.findall(r"`([\w.]+)` \(`([\w/]+\.py)`\)", (ROOT / "docs/development.md").read_text())
+    named = re.findall(r"`([\w.]+)` \(`([\w/]+\.py)`\)", (ROOT / "docs/CONTRIBUTING.md").read_text())
     assert len(named) > 20
     for name, file in named:
         node = tree(ROOT / file)

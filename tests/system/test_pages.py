@@ -23,7 +23,7 @@ from raysim._experiment.config.dotted_paths import merge_changes
 from raysim._tools.cli import app
 from raysim._tools.cli.read_experiments import read, read_study
 from raysim.tuning import Regimes, sweep_from_yaml
-from tests.system.docs import DOCS, ROOT, blocks, commands, prose, whole_text, with_details
+from tests.system.docs import DOCS, ROOT, blocks, commands, prose, whole_text, with_further
 
 pytestmark = pytest.mark.usefixtures("unchanged_product")
 
@@ -119,7 +119,7 @@ def test_examples_run_as_printed(page, module, folder, monkeypatch):
     script = types.ModuleType("__main__")
     monkeypatch.setitem(sys.modules, "__main__", script)
     examples = [
-        (part, block) for part in with_details(page.name) for block in blocks(text(part)) if block.runs
+        (part, block) for part in with_further(page.name) for block in blocks(text(part)) if block.runs
     ]
     for part, block in examples:
         if block.file:
@@ -233,16 +233,11 @@ def test_the_first_page_is_short():
     assert len(text(ROOT / "README.md").splitlines()) <= 150
 
 
-def test_the_guide_has_at_most_26_pages():
-    pages = [page for page in DOCS.glob("*.md") if page.name != "CHANGELOG.md"]
-    assert len(pages) <= 26, "Merge the topic into a page, or move it to the details."
-
-
-def test_guide_and_details_stay_under_90_000_words():
+def test_the_guide_stays_within_40_000_words():
     """Counted as ``wc -w`` does, with tables and code. The reference from docstrings has no limit."""
-    pages = [*DOCS.glob("*.md"), *DOCS.glob("reference/details/*.md")]
+    pages = [page for page in DOCS.glob("*.md") if page.stem not in ("CHANGELOG", "CONTRIBUTING")]
     words = sum(len(text(page).split()) for page in pages)
-    assert words < 90_000, "Drop a repeated passage or a topic that few need; do not shorten sentences."
+    assert words <= 40_000, "Drop a repeated passage or a topic that few need; do not shorten sentences."
 
 
 def test_no_command_could_fetch_the_other_raysim():

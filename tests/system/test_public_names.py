@@ -96,11 +96,11 @@ def text_and_programs(file):
 
 
 def test_the_guide_and_the_examples_use_only_public_members():
-    pages = [ROOT / "README.md", *DOCS.glob("*.md"), *DOCS.glob("reference/details/*.md")]
+    pages = [ROOT / "README.md", *DOCS.glob("*.md")]
     examples = [file for kind in ("py", "md", "ipynb") for file in ROOT.glob(f"examples/**/*.{kind}")]
     found = set()
     for file in (*pages, *examples):
-        if file.stem not in ("CHANGELOG", "upgrading", "development"):
+        if file.stem not in ("CHANGELOG", "CONTRIBUTING"):
             text, programs = text_and_programs(file)
             text = re.sub(r"from raysim\S* import", "", text)
             names = [*internal_attributes(text), *(n for code in programs for n in internal_overrides(code))]

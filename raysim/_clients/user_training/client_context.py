@@ -39,6 +39,7 @@ class Client:
         device: where the model is.
         state: a dictionary that the client keeps from round to round, empty at first. It may hold tensors, arrays,
             numbers and texts, also in lists, deques and dictionaries, such as an optimiser's ``state_dict()``.
+            A named tuple comes back from a checkpoint with its fields, but not as your class.
     """
 
     id: int

@@ -37,9 +37,10 @@ class Devices(Plugin):
 
     With ``collectives`` there is no server. M clients form a ring in the order of their ids, and each computes the
     server's step itself. A sum of rows of S bits is an all-reduce: 2 (M - 1) (latency + S / (M B)) seconds over links
-    of B bits per second, also if they are quantised. Sparse and low-rank messages are an all-gather, as are rows that
-    a rule needs one by one: (M - 1) (latency + S / B). S is the longest message. Both begin when the last client
-    is ready, and go at the pace of the slowest link. ``bits_up`` and ``bits_down`` then count what passes the ring.
+    of B bits per second, also if they are quantised. Sparse messages and low-rank ones without a shared factor are an
+    all-gather, as are rows that a rule needs one by one: (M - 1) (latency + S / B). S is the longest message. Both
+    begin when the last client is ready, and go at the pace of the slowest link. ``bits_up`` and ``bits_down`` then
+    count what passes the ring.
     Under ``Cast`` and ``BlockFloat`` an all-reduce rounds the sum to their format again.
 
     With ``dropout`` or ``availability``, each round forms a ring of the clients that are online and take all their

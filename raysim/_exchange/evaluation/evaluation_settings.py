@@ -27,6 +27,12 @@ class Evaluation(Plugin):
 
     By default the global model is measured on the data set's test set, and personal models on clients' own examples.
 
+    The arguments of ``function`` are matched like those of ``Local.train``; on a test set, ``client.id`` is None.
+    Changes to the model or to ``client.state`` are discarded. An accuracy must be a fraction. Names lose a leading
+    ``test_``, ``val_``, ``valid_`` or ``eval_``, and one that raysim uses gets a prefix, as in ``test_seconds``. If
+    ``Loaders`` has no ``test``, the global model's metrics are weighted means over the clients' test data; without
+    those too, the function gets None as its loader.
+
     Paper: none.
 
     Args:
@@ -52,8 +58,9 @@ class Evaluation(Plugin):
         function: your own ``test(model, loader)``, which then measures every model on every set. It returns a loss,
             (loss, accuracy) or a dictionary of numbers, which become columns. A parameter ``client`` receives the
             client, and ``device`` the model's device.
-        better: "max" or "min" for the function's numbers by name, as in {"elbo": "max"}. Losses, accuracies and usual
-            names such as dice or mse need no entry.
+        better: "max" or "min" for the function's numbers by name, as in {"elbo": "max"}. Losses and accuracies need no entry,
+            nor do acc, top1, top5, f1, f1_score, precision, recall, auc, roc_auc, dice, iou, miou, map, psnr, ssim,
+            bleu, ndcg, mrr, reward, error, mse, rmse, mae, mape, nll, ppl, bpc, wer, cer and fid.
     """
 
     validation: Share = auto(0.0)

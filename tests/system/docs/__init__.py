@@ -32,15 +32,15 @@ class Block(NamedTuple):
         return named and named[1]
 
 
-def with_details(page):
-    """The files of a page of the guide, such as ``data.md``: itself and, if it has any, its details."""
+def with_further(page):
+    """The files of a page of the guide, such as ``data.md``: itself and, if it has any, its further examples."""
     further = (ROOT / "tests/system/docs/further" / page).with_suffix(".txt")
-    return [file for file in (DOCS / page, DOCS / "reference" / "details" / page, further) if file.exists()]
+    return [file for file in (DOCS / page, further) if file.exists()]
 
 
 def whole_text(page):
-    """The text of a page of the guide, followed by that of its details."""
-    return "\n".join(file.read_text(encoding="utf-8") for file in with_details(page))
+    """The text of a page of the guide, followed by its further examples."""
+    return "\n".join(file.read_text(encoding="utf-8") for file in with_further(page))
 
 
 def blocks(text, language=None):

@@ -3,6 +3,15 @@
     python -m tests.support.fake_cuda python -m tests.system.gpu.convolution_counts [NETWORK ...]
 
 A network is one of ``NETWORKS``, or ``torchvision:NAME`` or ``timm:NAME``. Large operations are not computed.
+
+The loop by hand keeps and augments its data on the GPU, and has torch's ``foreach`` optimiser. Bytes are those that
+operations other than convolutions read and write. These are counts on the simulated device, and no timings:
+
+    network                 by hand: launches   GB    loop: launches  bytes    stacked: launches  bytes
+    ResNet-18, group norm              15,901  175              0.98   1.00                 0.27   1.10
+    ResNet-18, batch norm              17,921  175              1.00   1.01                 0.34   1.10
+    VGG-11                              8,427   53              1.01   1.04                 0.29   1.23
+    FedAvg's CNN                        4,387   10              0.91   1.03                 0.26   1.16
 """
 
 import sys

@@ -3,6 +3,8 @@
     python -m tests.support.fake_cuda python -m tests.system.gpu.launches
 
 With the name of a row, it lists that row's operations.
+
+A round of FedAvg with ten steps on a small MLP takes 266 launches and two waits, with 64 clients as with 1,000.
 """
 
 import sys

@@ -4,6 +4,9 @@
 
 All methods of a task have the same optimum. Each pair is a study of its own, in which one method's results are made
 worse by a known gap. "tables" is the share of studies of all methods that have any false winner.
+
+The manual's table is that of the tasks cifar2 mnist mixture teacher2, and takes half an hour. With --trials 12, false
+winners stay at 3 to 6 % of the pairs, and a gap of 25 % is found in 91, 46, 23 and 5 % of the studies.
 """
 
 import argparse

@@ -1,6 +1,13 @@
 """Holds predictions against exact optima: python -m tests.tuning.regimes.judge_predictions SEARCHES
 
 Only the training is replaced: a run takes the exact steps times a log-normal noise of 5 %.
+
+Medians of 20 searches each, for eight times the largest measured batch or cohort:
+
+    optimiser           searches that predict   steps above the optimum   with kept settings
+    SGD                 20                      6 %                       6 %
+    SGD with momentum   20                      13 %                      33 %
+    MaSS                17                      8 %                       10 %
 """
 
 import math
