@@ -90,8 +90,7 @@ class RegimesConfig(Plugin):
         variants: experiments to compare, as changes to this one.
         over: the hyper-parameters to tune at each value: paths, or spaces by path as in a sweep. By default those of a
             tuned study; but only the learning rate, by the grid ``steps``, along a short name to a target, without
-            ``trials``, ``predict`` and ``at_once``. The server's rate of ``Scaffold``, ``MimeLite`` and ``PFedMe`` is
-            tuned only if it is listed. A learning rate that is a schedule is scaled as a whole.
+            ``trials``, ``predict`` and ``at_once``. A learning rate that is a schedule is scaled as a whole.
         trials: configurations to try at each value, and at the first three more for each hyper-parameter. By default 16
             for one, and 14 more for each further one.
         budget: a cost and its limit, such as ``{rounds: 100}`` or ``{tokens_seen: 1e7}``. The measure is then the

@@ -13,13 +13,11 @@ from typing import NamedTuple
 import pandas as pd
 
 from raysim._core.plugin import ConfigError
-from raysim._core.traits import get_component_trait
 from raysim._experiment.config.list_fields import field_type_and_value, label
 from raysim._experiment.simulation import Simulation
 from raysim._jobs.runner import current_runner
 from raysim._report import run_scoring
 from raysim.privacy.noise_calibration import is_noise_set_by_budget
-from raysim.rules import MimeLite, PFedMe, Scaffold
 
 from ..search.bayesian_optimisation import AdaptiveSearch
 from ..search.configuration_vectors import is_learning_rate
@@ -29,7 +27,7 @@ from ..search.space_to_axis import Axis, value_to_log_position
 from ..search.spaces import Listed, Space
 from ..search.typed_spaces import read_spaces
 from .concurrent_trials import concurrent_value_groups, stage_size
-from .regimes_config import RegimesConfig, ignores_local_lr
+from .regimes_config import RegimesConfig
 from .trial_measurements import Point, Trial, TrialScorer
 
 Found = list[tuple[float, list[Trial]]]
@@ -40,7 +38,6 @@ MARGIN = 1.5  # runs end after so many times the rounds of the best so far
 COLD = 3  # further trials for each field at the first value, which has no neighbour to start from
 LEADS = 2  # trials of the value before that are taken along
 NEAR = 3.0  # positions, or a factor of 2, that a later value's ranges reach to either side at least
-_SERVER_RATES = {Scaffold: "rule.server_lr", MimeLite: "rule.lr", PFedMe: "rule.beta"}
 
 
 @dataclass(frozen=True)
@@ -76,26 +73,11 @@ class TrialRunner:
 
 def initial_search_spaces(block: RegimesConfig, experiment: Simulation) -> dict[str, Space]:
     """Return the spaces at the first value: those of the block, else those that the experiment's parts declare."""
-    needs_server_rate = ignores_local_lr(block, experiment)
-    over = block.over or {
-        path: how
-        for path, how in fields_to_tune(experiment).items()
-        # A stored probe finds its runs only by repeating its search, so its fields must stay the same.
-        if path != block.path and (needs_server_rate or not _is_server_rate(experiment, path))
-    }
+    over = block.over or {path: how for path, how in fields_to_tune(experiment).items() if path != block.path}
     spaces = read_spaces(experiment, {path: how for path, how in over.items() if how is not None}, None)
     if block.path in spaces or not spaces:
         raise ConfigError(f"regimes.over must name hyper-parameters other than the axis, {block.path}.")
     return spaces
-
-
-def _is_server_rate(experiment: Simulation, path: str) -> bool:
-    """Return whether a field is the server's learning rate of a rule for which regimes tune it only on request."""
-    declared = get_component_trait(experiment.rule, "tuned_fields")
-    return any(
-        declared is get_component_trait(rule(), "tuned_fields") and f"{path}.".startswith(f"{rate}.")
-        for rule, rate in _SERVER_RATES.items()
-    )
 
 
 class TrialRequest(NamedTuple):

@@ -58,9 +58,9 @@ class Evaluation(Plugin):
         function: your own ``test(model, loader)``, which then measures every model on every set. It returns a loss,
             (loss, accuracy) or a dictionary of numbers, which become columns. A parameter ``client`` receives the
             client, and ``device`` the model's device.
-        better: "max" or "min" for the function's numbers by name, as in {"elbo": "max"}. Losses and accuracies need no entry,
-            nor do acc, top1, top5, f1, f1_score, precision, recall, auc, roc_auc, dice, iou, miou, map, psnr, ssim,
-            bleu, ndcg, mrr, reward, error, mse, rmse, mae, mape, nll, ppl, bpc, wer, cer and fid.
+        better: "max" or "min" for the function's numbers by name, as in {"elbo": "max"}. Losses and accuracies need no
+            entry, nor do acc, top1, top5, f1, f1_score, precision, recall, auc, roc_auc, dice, iou, miou, map, psnr,
+            ssim, bleu, ndcg, mrr, reward, error, mse, rmse, mae, mape, nll, ppl, bpc, wer, cer and fid.
     """
 
     validation: Share = auto(0.0)

@@ -72,3 +72,14 @@ def test_rules_may_be_listed_by_name(rules):
     assert found.table()["loss"].notna().all()
     assert type(found.best_at(8).rule).__name__ in rules
     assert found.figure().axes
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("rule", "field"), [("Scaffold", "server_lr"), ("MimeLite", "lr"), ("PFedMe", "beta")]
+)
+def test_the_servers_rate_is_tuned_as_in_a_study(rule, field):
+    base = tiny().replaced(rule=getattr(rs.rules, rule)())
+    found = rs.tuning.regimes(base, values=[4, 8], budget={"rounds": 2}, seeds=1, trials=3)
+    (finding,) = found.findings.values()
+    assert len({trial.point[f"rule.{field}"] for trial in finding.tried[4]}) > 1
