@@ -534,7 +534,9 @@ class Result:
         network, its tokenizer and the names of the classes, for ``transformers.pipeline("text-classification", path)``.
         For ``Decoder``, which becomes a Llama, and for a causal language model of transformers, it holds the network
         and the data's tokenizer, for ``transformers.pipeline("text-generation", path)``. Where transformers would
-        alter the tokenizer, as for Qwen2, it is saved in the subfolder ``tokenizer``, with a warning.
+        alter the tokenizer, as for Qwen2, it is saved in the subfolder ``tokenizer``, with a warning. Unless the
+        network was pretrained, the tokenizer puts no special tokens around a prompt, since training used none. That of
+        a ``Corpus`` comes from the folder of ``raysim tokenize``, which must still exist.
 
         What is written is first loaded by its reader (safetensors, torch, onnxruntime, peft or transformers) and
         compared with the network. If they differ, nothing is written, and an earlier file stays.

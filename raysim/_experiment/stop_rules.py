@@ -54,7 +54,8 @@ class Stop(Plugin):
 
     Args:
         target: a metric and the value to reach, such as {accuracy: 0.95}. {epsilon: 2} is the budget epsilon=2.
-        patience: evaluations in a row without a new best value of ``metric``.
+        patience: evaluations in a row without a new best value of ``metric``. Only those that measure it count,
+            which matters with ``Evaluation.every``.
         metric: column of the metrics that patience watches; None for ``loss``, or ``client_loss`` where clients use
             models of their own, on validation examples if there are any.
         min_change: minimum improvement that counts as a new best value.

@@ -32,7 +32,7 @@ class Loaders(Data):
     Your functions get a ``DataLoader``, or any other object, as it is. A ``Dataset`` is put into a ``DataLoader`` with
     ``Local.batch_size``; so is a list or another object with an index, if that field is set. A loader's own random
     generators are seeded by client and round. A function of the client is called for every use, with the same random
-    numbers. Streams without a length need ``sizes``.
+    numbers. Streams without a length need ``sizes``. A loader's persistent workers last for one call only.
 
     A client's examples are those of its data set, or those that its sampler can draw; the rows of a tensor, array,
     table or list of batches; or the nodes of a single graph. For anything else, its ``len`` is taken as a guess.

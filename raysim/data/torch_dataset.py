@@ -46,7 +46,7 @@ class TorchDataset(Data):
     trains or is measured. Only the test set and a few hundred items are read at the start; they determine the classes
     and the mean and standard deviation of bytes. If they hold copies, all items are read to keep those on one side.
     The function finds the global random generators seeded. ``Evaluation.validation``, ``Evaluation.unseen`` and rules
-    that use all clients read the items of all.
+    that use all clients read the items of all. With such a function, the column ``label_skew`` is missing.
 
     In the items that ``Local.train`` gets, bytes and Pillow images become standardised floats and words as labels
     become numbers; ``augment`` and attacks on data apply. Batches have ``Local.batch_size`` and your loader's

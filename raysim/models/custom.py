@@ -28,7 +28,7 @@ class Custom(Model):
     examples of a batch, or is not in float32 trains in the backend "own". The global model then gets the mean of the
     clients' buffers, and other generators are seeded for each client and step. ``train()`` and ``eval()`` are called
     after the weights are loaded. A block in evaluation mode whose weights are trained leaves that mode, unless your
-    ``train()`` method or training function keeps it there.
+    ``train()`` method or training function keeps it there. Changes that ``forward`` makes to parameters are kept.
 
     Paper: none. Your own network.
 

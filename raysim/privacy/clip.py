@@ -47,7 +47,7 @@ class Clipping(Privacy):
 class Clip(Clipping):
     """Clipping: x_i min(1, S / ||x_i||), so that no client's row has a norm above S. Clipping alone gives no privacy.
 
-    The metric "clipped" is the share of clients with a longer row.
+    The metric "clipped" is the share of clients with a longer row. With several clippings, it describes the last.
 
     Paper: McMahan, Ramage, Talwar, Zhang, Learning Differentially Private Recurrent Language Models, 2018,
     https://arxiv.org/abs/1710.06963.

@@ -44,7 +44,9 @@ class Devices(Plugin):
     Under ``Cast`` and ``BlockFloat`` an all-reduce rounds the sum to their format again.
 
     With ``dropout`` or ``availability``, each round forms a ring of the clients that are online and take all their
-    steps. One that joins first fetches the model and the optimisers' state from a peer, in 32 bits a number.
+    steps. One that joins first fetches the model and the optimisers' state from a peer, in 32 bits a number. That
+    includes the peer's own model and optimiser state, if it keeps them: four vectors of the model's size under DiLoCo
+    with AdamW or Muon. Clients that are there for round 1 fetch nothing.
 
     Peers take turns by their ids, and clients that fetch from the same peer share its link. Without a peer, the last
     ring's state is fetched at the same cost. The bits count in ``bits_up`` and ``bits_down``, and the others wait at

@@ -54,7 +54,10 @@ class Levels:
 
 
 class Augmentation(Plugin):
-    """Changes images at random whenever a client trains on them. Evaluation sees them unchanged."""
+    """Changes images at random whenever a client trains on them. Evaluation sees them unchanged.
+
+    The random numbers depend only on the seed, the client, the round and the step, and not on the number of actors.
+    """
 
     def fit(self, levels: Levels) -> None:
         """Warn, or raise ConfigError, if it does not suit images with this normalisation."""

@@ -37,7 +37,8 @@ class Dirichlet(Partition):
         min_examples: minimum examples of a client; 0 permits empty clients.
         equal_sizes: give all clients the same number of examples.
         overlap: with ``equal_sizes``, deal a class again once it is used up. Every client then follows its mixture,
-            but some examples belong to several clients, and others to none.
+            but some examples belong to several clients, and others to none. Each client stores its own copy, and an
+            example that is held out is so for all its clients.
 
     Paper: Yurochkin, Agarwal, Ghosh, Greenewald, Hoang, Khazaeni, Bayesian Nonparametric Federated Learning
     of Neural Networks, 2019, https://arxiv.org/abs/1905.12022; in Hsu, Qi, Brown, Measuring the Effects of

@@ -22,7 +22,8 @@ class Explicit(Partition):
         indices: positions in the training set, a list of integer arrays (numpy, torch, lists or sets), or a mapping
             from clients to these. Clients 0, 1, ... are sorted. Other keys keep the mapping's order, and are the
             clients' names.
-        overlap: allow an example to occur more than once. Otherwise that is taken for a mistake.
+        overlap: allow an example to occur more than once. Otherwise that is taken for a mistake. Each client stores
+            its own copy, and an example that is held out is so for all its clients.
 
     Paper: none. Your own partition.
     """

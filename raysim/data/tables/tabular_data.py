@@ -59,6 +59,9 @@ class Table(Data):
     A private run takes categories, classes, means and words from a separate ``test`` table, which must be public.
     A network from ``result.model()`` brings its own encoding, if the columns are the same.
 
+    Words that differ only in stray spaces, or in how their accents are encoded, are one category. R's row names are
+    skipped. In JSON, lists of equally many numbers give columns such as "x.0" and "x.1".
+
     With ``text``, the network reads the tokens of a free text instead, as the model ``TextEncoder`` does.
 
     Paper: none. Your own data.
