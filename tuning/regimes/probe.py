@@ -350,7 +350,11 @@ class Regimes:
         return advice.table(self._require_result())
 
     def text(self) -> str:
-        """Return the regimes, the laws with their test, and at last what to use."""
+        """Return the regimes, the laws with their test, and at last what to use.
+
+        Without ``predict``, the advice is to double the size for as long as that saves about a quarter of the cost.
+        With two critical sizes, it is the largest size whose gain is nearly linear.
+        """
         return advice.text(self._require_result())
 
     def report(self) -> JobReport:

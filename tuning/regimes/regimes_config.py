@@ -66,8 +66,10 @@ class RegimesConfig(Plugin):
             rounds, schedules are stretched with the run. "local.train.NAME" is a parameter of your training function.
         values: values of the axis in increasing order. Batches are examples of one client, at most all that it has.
         target: value of the metric to reach, whose cost is the measure. None with a ``budget``, and along rounds.
+            The cost is interpolated within the round that reaches it.
         metric: "loss" or "accuracy" on the test set, or a probe's metric. Settings are chosen on a tenth of each
             client's examples instead. If ``evaluation.validation`` holds examples out, all is measured on those.
+            Generated least-squares problems hold nothing out, since their test set is the objective.
         mode: "max" if the metric rises to the target, "min" if it falls; None for built-in metrics.
         cost: unit of the cost: "iterations" (local steps of a client), "rounds", "bits_up", "examples_seen", or
             "sim_seconds" (simulated time, for experiments with devices). None is "iterations" along batch sizes and
@@ -76,8 +78,10 @@ class RegimesConfig(Plugin):
             server's if clients take one step of SGD and the server has an optimiser other than SGD. The grid lies
             around the experiment's rate, later around the best rates so far, and is extended if one of its ends wins.
         seeds: runs of each trial, with seeds that count up from the experiment's. A test of laws takes as many more.
+            The table comes from new runs of the chosen settings, on other seeds and with all examples. If these
+            settings diverge there, the next best take their place.
         max_rounds: maximum rounds of a run. Slow trials are cut short; if none reaches the target, the most promising
-            run again for up to so many rounds.
+            run again for up to so many rounds. If all still miss it, the nearest one is tried on the test set.
         examples_per_round: with one client, the number of examples that a round's local steps use (at least one step),
             so that rounds are comparable across batch sizes; None leaves the steps unchanged. If the target
             falls within the first three rounds, the search over ``steps`` takes shorter ones.
@@ -104,7 +108,8 @@ class RegimesConfig(Plugin):
         concurrent: the most runs, or vectorised groups of them, that train at once; by default as many as fit.
         at_once: trials that the search at a value proposes at once; 3 by default. More are for a large machine: each
             run then has its own process, and a single hyper-parameter is tuned at two values side by side. Unlike
-            ``concurrent``, it changes the trials.
+            ``concurrent``, it changes the trials. Such runs are not vectorised, so it does not pay on few cores or on
+            one GPU.
     """
 
     values: tuple[Count | Positive, ...]

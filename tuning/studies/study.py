@@ -363,7 +363,8 @@ class Study(StudyViews):
         Raises:
             ConfigError: a variant cannot run, a condition makes two variants equal, a folder holds another
                 experiment or other files, or another process runs the study.
-            KeyboardInterrupt: on Ctrl-C; the next call resumes.
+            KeyboardInterrupt: on Ctrl-C; the next call resumes. Runs in other processes get 25 seconds to end their
+                round and write a checkpoint.
             Exception: that of the first compared run that has failed, once all others have ended.
         """
         root = run_folders.study_root(folder, self.name)

@@ -62,7 +62,9 @@ class StudyViews(abc.ABC):
         several seeds the ``differences``.
 
         A variant with a diverged seed has no mean, and ranks last. Marks follow the paired test with each variant's
-        headroom, so a better mean can be significantly beaten where a worse one is not.
+        headroom, so a better mean can be significantly beaten where a worse one is not. A tuned study shows each
+        variant's last look, so the numbers of seeds may differ. Metrics that you add after the runs are measured for
+        the study, and are not written to the runs' folders.
 
         Args:
             format: "text", "markdown", "latex" (with booktabs) or "html", with units and spread; with conditions, a
@@ -102,6 +104,10 @@ class StudyViews(abc.ABC):
 
         Variants with different loss functions are judged by accuracy or R². Those with different tokenizers are not
         compared by loss, accuracy or perplexity, which count by the token: measure something per byte instead.
+
+        For another metric than was tuned, the headroom comes from that metric's validation results, or else is that of
+        the tuned one. A cost has none, unless the study has a target or tunes for it. A variant whose search may have
+        ended far from its optimum has an unknown headroom, and loses to nobody.
 
         Args:
             format: as for ``table``.

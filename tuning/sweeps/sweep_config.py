@@ -55,7 +55,8 @@ SEARCHES = ("random", "quasi", "adaptive", "optuna")
 class SweepConfig(Plugin):
     """The block ``sweep`` of a file, which names the hyper-parameters to vary and how to rank the runs.
 
-    The experiment's ``placement`` describes one trial; its ``address`` is the cluster of the whole sweep.
+    The experiment's ``placement`` describes one trial; its ``address`` is the cluster of the whole sweep. A resumed
+    sweep stays on the kind of device of its finished runs, unless you ask for the other kind.
 
     Args:
         over: search spaces by dotted field path; "auto" is a range around the experiment's value, as is each path of a
@@ -69,6 +70,7 @@ class SweepConfig(Plugin):
         at: the "last" or the "best" value of a run; {last: 5} for the mean of its last five evaluations; a budget such
             as {bits_up: 1e9}, {rounds: 50} or {epsilon: 2}, for the last measurement within it, where planned noise
             and schedules end too; or a target such as {accuracy: 0.9}, for the value when a run first reaches it.
+            A run that has no value in the rounds that count is "not measured"; no other round stands in.
         seeds: runs of each configuration, with seeds that count up from the experiment's.
         samples: draws for each combination of the grids, or configurations that a search tries; 16 if not given. It
             may also be written ``trials``. With "auto", an adaptive search goes on until little is left to gain, up to
@@ -76,11 +78,14 @@ class SweepConfig(Plugin):
         seed: seed of the draws.
         scheduler: ends poor trials early or changes their values: "none", "asha", "median" or "pbt", or a mapping with
             such a ``name`` and the scheduler's fields. It compares means over the seeds, and only in rounds in which
-            every configuration measures the metric, so ``evaluate_every`` delays its decisions.
+            every configuration measures the metric, so ``evaluate_every`` delays its decisions. "asha" and "median"
+            stop a trial only after a better one, so they try a grid in a random order, drawn from ``seed``.
         search: values are drawn at "random", or "quasi"-randomly, which covers ranges evenly. "adaptive" begins so, and
             then follows a model of the results, also beyond the ranges. "optuna" chooses from the results so far, as
-            do Ray Tune's searchers.
+            do Ray Tune's searchers. A resumed adaptive search goes on from its stored trials. After a change of
+            ``over``, the metric or the seeds it begins again, and reuses the runs that it proposes again.
         concurrent: the most runs, or vectorised groups of them, that train at once; by default as many as fit.
+            "pbt" asks a cluster for all its trials at once.
         how: "population" vectorises the runs without Ray Tune; "tune" uses it. "auto" takes Ray Tune for schedulers
             and its searchers, and for a grid without variants that needs Ray.
         chunk: maximum number of runs in a vectorised group; with 1 they equal single runs. A group stays on one

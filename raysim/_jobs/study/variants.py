@@ -100,11 +100,14 @@ class StudyConfig(Plugin):
             Axes apply in order, and cannot set the same field. An axis needs a label that is not a field's name.
         seeds: runs of each variant, with seeds that count up from the experiment's. None for 8 to 40 with
             ``tune: true``, as the answer needs; for 15 after a written number of trials; and else for 1.
+            Tuning takes the seeds just before these, where 999,999 comes before 0. Those of its second search and
+            probes are two million higher.
         plot: the figure's ``Panel``, such as ``{metric: accuracy, against: [round, bits_up]}``, or a list of them.
         columns: more columns of the metrics for the table, such as those of probes.
         target: a metric and its value, such as ``{accuracy: 0.9}``; the table then counts costs until a run first
             reaches it. None counts those of whole runs. Runs still go on to their last round. Variants with the same
-            ``rounds`` are evaluated in the same rounds, and others keep their ``evaluate_every``.
+            ``rounds`` are evaluated in the same rounds, and others keep their ``evaluate_every``. These may
+            reach the target unnoticed between two evaluations, which widens the interval of a verdict.
         baseline: label of the variant from which the others' differences are taken; None for the first.
         tune: true to tune every variant first, on validation examples and other seeds; or the fields of the block
             ``sweep`` for that, such as ``{trials: 32}``. A variant or condition may add spaces under ``over``,
@@ -120,11 +123,13 @@ class StudyConfig(Plugin):
             Other schedules stay. If costs depend on training, as with ``Oort``, a run's length may differ from its
             pilot's. Under a budget of ε below the one that the noise is planned for, the noise stays as written.
         concurrent: the most runs, or vectorised groups of them, that train at once; by default as many as fit.
+            Variants with different placements run one after another.
         ablations: ``{of: LABEL, variants: {LABEL: CHANGES}}``: changes to a variant with its chosen values.
         sensitivity: ``{of: LABEL, over: {FIELD: [VALUES]}}``: that variant with one field changed at a time.
         at: a run's result: "last", the mean of its last evaluations such as ``{last: 5}``, or "best" by validation.
             None for that of ``tune``, or "last". With tuning, "best" ends a variant's runs at the best round of its
-            chosen trial. Without, each run counts up to its own best round by the first panel's metric.
+            chosen trial: on average over its seeds after probes, and else on its first seed. Without tuning, each run
+            counts up to its own best round by the first panel's metric.
         transpose: swap the rows and columns of the tables of results.
         max_runs: the most runs of the whole study, with its tuning. A look that might exceed them does not begin, and
             the searches of the first look pause at their share. A higher number goes on from there. Pilot runs and

@@ -69,6 +69,7 @@ def submit(
 
     Prints the id of each job; a study with tune or concurrent is one job, and any other has one for each run.
     --resume continues one. An id is the experiment's name and a hash of its content.
+    Submitting the same content again only reports the existing job, unless you add --again.
     """
     from raysim._experiment.config.override_search_spaces import read_yaml_with_overrides
     from raysim._tools.submit import detect_job_type, submitting
