@@ -956,6 +956,8 @@ class Cohort:
     def loss(self, at: Tensor, validation: bool = False) -> Tensor:
         """Loss on all of each client's examples, [C], without the objective, at one row [P] or rows [C, P].
 
+        The network is in evaluation mode.
+
         With ``validation`` it is the loss on those of ``Evaluation.validation``, which every client must have. Sweeps
         and studies then warn that these examples no longer judge the run fairly.
         """

@@ -48,12 +48,16 @@ class Local(Plugin):
     ``dl``, ``batches``, ``data`` or the next one; these names after ``val_`` or ``test_`` get the further loaders.
     raysim never replaces a parameter that you set. Its own loaders yield pairs (x, y) on the model's device, and a
     regression target has the shape [outputs]. A returned list gives its mean, and an integer in a tuple the column
-    ``train_examples``; only in Flower's (arrays, examples, metrics) is that the client's weight.
+    ``train_examples``; only in Flower's (arrays, examples, metrics) is that the client's weight. Three
+    or more floats become ``train_loss``, ``train_value_1`` and so on. Nested keys are joined, as in ``train_val_loss``.
+    If returned arrays are differences or gradients rather than weights, the client sends the network that it trained.
 
     A function for ``optimizer`` whose first parameter is ``params`` receives the trainable parameters. An optimiser
     that needs a closure gets one. A scheduler is short if ``T_max``, ``total_steps``, ``total_iters`` or its milestones
     fit into a round; without these, if it reaches 0 or takes ``client``. In ``train``, a longer one follows the
-    client's own rounds. Under a scheduler, ``clients.lr`` is the mean rate of the cohort's steps.
+    client's own rounds. Under a scheduler, ``clients.lr`` is the mean rate of the cohort's steps. Under
+    ``keep_state``, a setting to which your function gives a new value, as by ``client.round``, takes that value. A
+    parameter ``lr`` may also be one of raysim's schedules, which follow the server's rounds.
 
     raysim's own optimiser takes the steps of an unchanged ``SGD``, ``Adam``, ``AdamW`` or ``Adagrad`` of torch. Results
     are torch's within rounding, but dropout draws other masks. If an audit finds a difference, the run warns and

@@ -95,7 +95,8 @@ class Plugin:
     neutral_values: ClassVar[dict[str, Any]] = {}
     """The values of tuned hyperparameters with which the component is a simpler method, such as ``{"lr": 1.0}`` for a
     server's step. Tuning tries them. A hyperparameter without an entry has the neutral value 0 if it allows that,
-    unless it is a learning rate. An entry of None means that it has no neutral value."""
+    except that a ``server_lr`` has 1 and other learning rates have none. An entry of None means that it has no neutral
+    value."""
 
     other_names: ClassVar[dict[str, str]] = {}
     """Aliases of fields: maps each alias to the name of its field."""

@@ -338,6 +338,7 @@ class Server:
         """The server after a round that ended at ``x_P``, with these entries of its state replaced.
 
         Entries may be tensors, arrays, numbers, strings and None, also in lists, tuples, deques and dictionaries.
+        To keep a network or an optimiser, store its ``state_dict()``, and load a deep copy of it in the next round.
         """
         return type(self)(x_P, self.round, self.state.updated(state), self.statistics)
 

@@ -90,6 +90,8 @@ class Rule(RuleTraits):
     def predict(self, z_BD: Tensor, out_BK: Tensor, server: Server, kept: Kept) -> Tensor:
         """Return one client's logits, [B, K], for the evaluation of its own model and for ``Result.model``.
 
+        It also applies in a saved ``.pt2`` or ``.onnx`` program. An override must keep these parameter names.
+
         Args:
             z_BD: the features that enter the head of its model.
             out_BK: the model's logits.

@@ -160,7 +160,10 @@ class Net:
         return self.features_and_outputs(x_B, before_dropout)[0]
 
     def head(self, z_BD: Tensor) -> Tensor:
-        """Return the head's outputs for features, [B, K], without what follows it, such as a softmax."""
+        """Return the head's outputs for features, [B, K], without what follows it, such as a softmax.
+
+        This takes no simulated time.
+        """
         layer = self._head_layer()
         prefix = f"{self._head.name}." if self._head.name else ""
         own = {

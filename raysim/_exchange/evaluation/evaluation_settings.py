@@ -31,7 +31,8 @@ class Evaluation(Plugin):
     Changes to the model or to ``client.state`` are discarded. An accuracy must be a fraction. Names lose a leading
     ``test_``, ``val_``, ``valid_`` or ``eval_``, and one that raysim uses gets a prefix, as in ``test_seconds``. If
     ``Loaders`` has no ``test``, the global model's metrics are weighted means over the clients' test data; without
-    those too, the function gets None as its loader.
+    those too, the function gets None as its loader. If it then fails, and there are validation data or unseen clients,
+    only those are evaluated. The function runs with gradients enabled, and with seeded random generators.
 
     Paper: none.
 
