@@ -74,9 +74,9 @@ class Local(Plugin):
         batch_size: examples per batch; None for all of the client's data.
         shuffle: True begins a new epoch in each round, in a new random order. With "across rounds" a client's
             ``steps`` go on where its last round stopped, so it sees all of its examples before it sees one again; an
-            epoch's last batch is filled from the next epoch. False goes on likewise, but in stored order and without
-            filling batches. By default it is "across rounds" for workers that last (see ``keep_state``) and for
-            unsampled clients of a ``Corpus``, and otherwise True.
+            epoch's last batch is filled from the next epoch, and may then hold an example twice. False goes on
+            likewise, but in stored order and without filling batches. By default it is "across rounds" for workers that
+            last (see ``keep_state``) and for unsampled clients of a ``Corpus``, and otherwise True.
         keep_state: keep the optimiser's state, such as momentum, from round to round. By default, workers that last
             keep it: those of decentralised, elastic and DiLoCo rules, unsampled ones under ``Shared``, and a single
             client.
@@ -95,6 +95,7 @@ class Local(Plugin):
         clip_norm: largest norm of a client's gradient in a step, above 0, as ``clip_grad_norm_`` limits it: of all
             layers together, with the rule's term and before weight decay. None for no limit.
             Under ``SAM`` it limits the second gradient. Gradients on all of a client's data are not clipped.
+            Under ``head_steps`` the norm includes the layers that do not move in the step.
         accumulate: batches per step, at least 1. They pass through the network one after the other, and the step uses
             the mean gradient over their examples. The last step of an epoch may have fewer.
         layers: other learning rates, weight decays or optimisers for some layers, as a list of ``Layers``.

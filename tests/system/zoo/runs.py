@@ -86,7 +86,7 @@ def assert_agrees(result, loop, **options):
 
 
 def assert_weights(found, expected, mu):
-    # raysim sends this counter only if the layer computes with it, as docs/own_training.md says.
+    # raysim sends this counter only if the layer computes with it.
     left_out = ("num_batches_tracked",)
     if mu:
         # Softmax ignores this bias, so its gradient is rounding error, which Adam and the term blow up to whole steps.
