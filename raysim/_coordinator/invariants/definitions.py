@@ -267,6 +267,7 @@ CHEAP: dict[str, Invariant] = {
     "statistics": check_running_stats_invariance,
     "measuring": check_probes_have_no_effect,
     "mixing": check_mixing_is_stochastic,
+    "averaging": check_loss_is_batch_mean,
 }
-"""The invariants that need no second preparation, and that jobs try."""
-INVARIANTS = CHEAP | {"averaging": check_loss_is_batch_mean, "renumbering": check_client_id_invariance}
+"""The invariants that jobs try."""
+INVARIANTS = CHEAP | {"renumbering": check_client_id_invariance}
