@@ -29,7 +29,7 @@ else:
     _MODULES = {
         "regimes": ("regimes_config",),
         "results": ("figures", "report_from_folder", "table", "caveats"),
-        "search": ("spaces",),
+        "search": ("default_ranges", "spaces"),
         "storage": ("run_cache", "run_records", "sweep_folder", "sweep_metadata", "variants_file"),
         "studies": ("study_views",),
         "sweeps": ("definition", "forecast_stages", "sweep_config"),

@@ -15,7 +15,7 @@ from raysim._coordinator.invariants.small_experiment import (
 from raysim._core.plugin import ConfigError, shown
 from raysim._experiment.simulation import Simulation
 from raysim._tools.doctor.diagnosis import Diagnosis
-from raysim._tools.tuning_modules import compare_with_single_runs
+from raysim._tools.tuning_modules import compare_with_single_runs, default_ranges
 
 
 @dataclass(frozen=True, repr=False)
@@ -78,6 +78,7 @@ def check(simulation: Simulation, *, skip: Collection[str] = (), raises: bool = 
         raise ConfigError(
             f"raysim.check has no invariant {shown(unknown.pop())} to skip. It has {', '.join(invariants)}."
         )
+    default_ranges.declared_spaces(simulation)  # refuses a wrong tuned_fields
     variables = snapshot_user_variables([simulation])
     with suppress_side_effects(variables):
         specimen = SmallExperiment.with_original_local_steps(simulation, variables)

@@ -12,6 +12,7 @@ import raysim.tuning
 if TYPE_CHECKING:
     from tuning.regimes import regimes_config  # noqa: F401
     from tuning.results import caveats, figures, report_from_folder, table  # noqa: F401
+    from tuning.search import default_ranges  # noqa: F401
     from tuning.storage import run_cache, run_records, sweep_folder, sweep_metadata, variants_file  # noqa: F401
     from tuning.studies import study_views  # noqa: F401
     from tuning.sweeps import definition, forecast_stages, sweep_config  # noqa: F401

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raysim._tools.cli.read_experiments import FAILED, expand_home, read
+from raysim._tools.cli.read_experiments import FAILED, expand_home, read, read_study, text
 
 if TYPE_CHECKING:
     from raysim._experiment.result import Result
@@ -54,7 +54,7 @@ def export(
 
 
 def check(
-    experiment: Annotated[Path, typer.Argument(help="Experiment as YAML.")],
+    experiment: Annotated[Path, typer.Argument(help="Experiment or study as YAML.")],
     overrides: Annotated[
         list[str] | None,
         typer.Argument(metavar="[PATH=VALUE]...", help="Overrides, such as rule=my_rules:Mine."),
@@ -66,11 +66,22 @@ def check(
 ) -> None:
     """Check that your components keep raysim's invariants.
 
-    A small copy of the experiment runs in several ways that must agree. The exit code is 1 if they do not.
+    A small copy of the experiment runs in several ways that must agree. The exit code is 1 if they do not. Of a study,
+    each variant with your own components is checked.
     """
+    from raysim._experiment import config
     from raysim._tools import check as checking
 
-    report = checking.check(read(experiment, overrides), skip=skip or (), raises=False)
-    typer.echo(repr(report))
-    if not report:
+    if "study" in config.read(text(experiment), overrides or ()):
+        variants = read_study(experiment, overrides).variants
+        own = {label: each for label, each in variants.items() if checking.own_parts(each)}
+        checked = {f"{label}:\n": each for label, each in (own or variants).items()}
+    else:
+        checked = {"": read(experiment, overrides)}
+    holds = True
+    for heading, simulation in checked.items():
+        report = checking.check(simulation, skip=skip or (), raises=False)
+        typer.echo(f"{heading}{report!r}")
+        holds = holds and bool(report)
+    if not holds:
         raise typer.Exit(FAILED)

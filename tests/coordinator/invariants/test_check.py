@@ -58,6 +58,14 @@ def test_laws_can_be_skipped_and_wrong_arguments_are_explained():
         rs.check(sim.rule)
 
 
+def test_a_misspelt_field_to_tune_is_named():
+    class Misspelt(rs.rules.FedProx):
+        tuned_fields = {"muu": "log"}  # noqa: RUF012 (as the manual writes it)
+
+    with pytest.raises(rs.ConfigError, match="names 'muu', which is no field"):
+        rs.check(experiment(rule=Misspelt(0.1)))
+
+
 def test_a_rule_that_needs_all_its_steps_and_clients_is_checked_with_them():
     def late_steps(cohort, x_P, last_P):
         assert cohort.total == 8
@@ -201,9 +209,12 @@ def test_a_verdict_is_not_reused_for_other_values_or_in_another_job(monkeypatch)
 
 
 @pytest.mark.slow
-def test_a_study_warns_of_a_broken_law():
-    study = rs.Study("laws", {"mine": experiment(rule=sending(mistakes.norm_of_the_block))}, seeds=1)
-    with pytest.warns(UserWarning, match="Sending in rule breaks the invariant of blocks"):
+@pytest.mark.parametrize(
+    ("mistake", "law"), [(mistakes.norm_of_the_block, "blocks"), (mistakes.summed_loss, "averaging")]
+)
+def test_a_study_warns_of_a_broken_law(mistake, law):
+    study = rs.Study("laws", {"mine": experiment(rule=sending(mistake))}, seeds=1)
+    with pytest.warns(UserWarning, match=f"Sending in rule breaks the invariant of {law}"):
         study.run(None)
 
 

@@ -71,3 +71,9 @@ def test_check_passes_a_sound_rule_and_fails_one_with_hidden_state(capsys, monke
     sound = capsys.readouterr().out
     assert call("check", "tiny.yaml", "rule=forgetful_rules:Forgetful") == 1
     assert capsys.readouterr().out.count("holds") < sound.count("holds")
+    study = "study: {variants: {plain: {}, mine: {rule: 'forgetful_rules:Forgetful'}}}\n"
+    Path("both.yaml").write_text(Path("tiny.yaml").read_text() + study)
+    assert call("check", "both.yaml") == 1
+    said = capsys.readouterr().out
+    assert said.startswith("mine:\n")
+    assert "plain:" not in said
