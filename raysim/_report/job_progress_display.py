@@ -36,8 +36,9 @@ def format_event_for_log(event: Event, progress: JobProgress, with_runs: bool = 
         return event.text
     if not (with_runs and isinstance(event, (RunsEnded, Ranked)) and event.text):
         return ""
+    reused = ", reused" * (isinstance(event, RunsEnded) and event.status == "reused")
     left = f", {duration(progress.seconds_left)} left" if progress.seconds_left else ""
-    return f"{progress.ended - progress.failed}/{progress.total}  {event.text}{left}"
+    return f"{progress.ended - progress.failed}/{progress.total}  {event.text}{reused}{left}"
 
 
 def print_line(console: Console, line: str) -> None:

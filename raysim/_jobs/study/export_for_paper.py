@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 COLUMN, PAGE = 3.3, 6.75  # widths in inches
 _SIGN = "Written by raysim, which may replace this file."
+_CAPTIONS = {"tuning": "best result among the first trials of each variant's first search"}
 _SIGNS = {
     ".tex": f"% {_SIGN}\n",
     ".md": f"<!-- {_SIGN} -->\n",
@@ -75,16 +76,15 @@ def write_paper(
     is_small = len(study.layout.conditions) <= 4 and count_panels_per_row(study.layout) <= 2
     width = width or (COLUMN if is_small else PAGE)
     document = [_PREAMBLE]
-    texts = _tex_and_markdown_files(
-        "protocol", "\n\n".join(map(to_latex, protocol)), "\n\n".join(map(to_markdown, protocol))
-    )
+    prose = "\n\n".join(map(to_latex, protocol)).replace(r" \%", r"~\%")  # no line ends within "1 %"
+    texts = _tex_and_markdown_files("protocol", prose, "\n\n".join(map(to_markdown, protocol)))
     for name, table in tables.items():
         texts |= _tex_and_markdown_files(name, table.latex(), table.markdown())
         caption = table.title.removeprefix(study.name).lstrip(":, ").replace('"', "")
         document.append(_latex_float("table*", rf"\input{{{name}}}", caption))
     files = {"curves.csv": csv(tidy_curves(study)).encode()}
     with learning_curves.style_for_width(width):
-        further = [(name, name, figure) for name, figure in draw_further().items()]
+        further = [(name, _CAPTIONS.get(name, name), figure) for name, figure in draw_further().items()]
         for name, caption, figure in [*_draw_panels(study, options), *further]:
             pdf = io.BytesIO()
             metadata = {"Creator": SIGN, "CreationDate": None}

@@ -102,7 +102,7 @@ def _format_difference(column: str, difference: float, low: float, high: float) 
         return "0"
     divisor, unit = scale(column, largest)
     decimals = 2 - math.floor(math.log10(largest / divisor))
-    style = f"+,.{max(0, decimals)}f" if -5 < decimals < 8 else "+.2e"
+    style = f"+z,.{max(0, decimals)}f" if -5 < decimals < 8 else "+.2e"
     mean, *ends = (format(number / divisor, style).replace("inf", "∞") for number in numbers)
     interval = f"({', '.join(ends)})" if ends else ""
     return " ".join(filter(None, (mean, interval, unit.replace("%", "points"))))

@@ -172,6 +172,15 @@ def test_a_study_without_a_folder_runs_every_variant_with_every_seed():
 
 
 @pytest.mark.slow
+def test_a_log_tells_reused_runs_from_new_ones(tmp_path):
+    for seeds, reused in ((1, 0), (2, 2)):
+        lines = []
+        rs.Study.from_yaml(TEXT, seeds=seeds).run(tmp_path / "study", tell=lines.append)
+        of_runs = [line for line in lines if ", seed " in line]
+        assert (len(of_runs), sum(", reused" in line for line in of_runs)) == (2 * seeds, reused)
+
+
+@pytest.mark.slow
 def test_runs_that_have_ended_are_read_and_interrupted_ones_continued(here, finished, monkeypatch):
     whole = rs.Study.from_yaml(TEXT).read(finished).runs
     with monkeypatch.context() as patch:
