@@ -57,7 +57,7 @@ class FollowTheBest(Rule):
     everyone = True  # all of them take part in every round
 
     def round(self, clients: Clients, server: Server) -> Server:
-        """The server's model is the mean of the clients', only for evaluation."""
+        """The global model is the average of the client models, and is used only for evaluation."""
         if server.round == 0:
             clients.run(lambda cohort, x_P: cohort.state.rows("model", x_P), server.x_P)
         ids, rows, _ = clients.best(lambda cohort: cohort.loss(_model(cohort)), "model")

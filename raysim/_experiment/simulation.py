@@ -124,8 +124,8 @@ class Simulation(Plugin):
         rounds: maximum number of communication rounds.
         stop: conditions that end the run early; the run stops when any of them holds.
         seed: random seed of the partition, the initial model, cohorts and batches. The default, "auto" in YAML, is 0,
-            but a private run then takes its noise and sampling from a secret key, which only its folder keeps. Whoever
-            knows a given seed knows the noise. Models, tables, reports and loggers never get the key. "auto+3", as in a
+            but a private run then takes its noise and sampling from a secret key, which only its folder keeps. If you
+            set a seed, it reveals the noise. Models, tables, reports and loggers never get the key. "auto+3", as in a
             study's fourth run, is 3 with such a key; the partition and the initial model follow that number.
         evaluate_every: rounds between evaluations on the test set. The first and last round are always evaluated.
         evaluation: examples to hold out of the clients' data, and the models to evaluate on them.

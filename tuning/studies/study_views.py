@@ -107,7 +107,7 @@ class StudyViews(abc.ABC):
 
         For another metric than was tuned, the headroom comes from that metric's validation results, or else is that of
         the tuned one. A cost has none, unless the study has a target or tunes for it. A variant whose search may have
-        ended far from its optimum has an unknown headroom, and loses to nobody.
+        ended far from its optimum has an unknown headroom, and is never declared worse.
 
         Args:
             format: as for ``table``.

@@ -70,7 +70,7 @@ class SweepConfig(Plugin):
         at: the "last" or the "best" value of a run; {last: 5} for the mean of its last five evaluations; a budget such
             as {bits_up: 1e9}, {rounds: 50} or {epsilon: 2}, for the last measurement within it, where planned noise
             and schedules end too; or a target such as {accuracy: 0.9}, for the value when a run first reaches it.
-            A run that has no value in the rounds that count is "not measured"; no other round stands in.
+            A run with no value in the selected rounds is "not measured"; other rounds are not used instead.
         seeds: runs of each configuration, with seeds that count up from the experiment's.
         samples: draws for each combination of the grids, or configurations that a search tries; 16 if not given. It
             may also be written ``trials``. With "auto", an adaptive search goes on until little is left to gain, up to
