@@ -175,11 +175,6 @@ class Finding:
         return "refuted" if refuted else "inconclusive"
 
     @property
-    def verdict(self) -> str:
-        """The answer in the words of release 0.2: "seen", "not seen" or "not decided"."""
-        return {"supported": "seen", "refuted": "not seen", "inconclusive": "not decided"}[self.answer]
-
-    @property
     def measured_text(self) -> str:
         """The number with its interval, as text."""
         digits = 3 if self.claim.published is None else 4

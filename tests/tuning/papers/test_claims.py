@@ -47,7 +47,7 @@ def test_the_whole_interval_decides(values, bounds, answer):
 @pytest.mark.parametrize("value", [3.0, math.inf])
 def test_one_seed_decides_only_exact_claims(bounds, of_means, value):
     found = found_of([value], of_means=of_means, **bounds)
-    assert (found.answer, found.verdict) == ("inconclusive", "not decided")
+    assert found.answer == "inconclusive"
     assert found.measured_text.endswith("(no interval)")
     assert (
         found_of([value], exact=True, **bounds).answer
