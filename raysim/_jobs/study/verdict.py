@@ -118,7 +118,7 @@ def _describe_lead(tests: PairwiseTests, best: str, rival: str, condition: str |
     size = (
         least
         if least == most
-        else f"at least {least}"
+        else f"at least {least.removeprefix('over ')}"
         if estimate.other.mean == math.inf or _size_of_change(tests, start, far) > MAX_PERCENT
         else f"{least} to {most}"
     )
@@ -154,6 +154,8 @@ def _format_change(tests: PairwiseTests, start: float, change: float) -> tuple[s
     """Return the size of a change from some result, and its unit."""
     size = _size_of_change(tests, start, change)
     text = f"{size:,.0f}" if 3 <= size <= MAX_PERCENT else f"{size:.2g}"
+    if 99.5 <= size < 100:  # "100 % lower" would say that nothing is left
+        text = "over 99"
     return text, "points" if unit(tests.column) == "fraction" else "%"
 
 
