@@ -11,9 +11,10 @@ search's constants, its scale of 0.3 and the rivals' learning rates are our choi
 200 epochs, in batches of 64, and send 1 % of each layer. In the distributed form, four workers each search on a
 quarter of the batch, and the server averages. Ratios for one worker are geometric means over its two tasks.
 
-Result: On the ResNet the accepted step first shrinks, and grows again as the data are fitted. The search then beats a
-learning rate of 0.1 on two of three seeds with one worker, and on none with four; seeds differ too much for a verdict.
-On the DenseNet it does not reach the fit that the theory assumes. A tuned learning rate ends far lower on all tasks.
+Result: The search beats a learning rate of 0.01, but with one worker it loses to 0.1. That is due to the DenseNet,
+where it does not reach the fit that the theory assumes. On the ResNet the accepted step grows as the data are fitted,
+and the search ends below 0.1's loss on six of seven seeds; the seventh dominates the mean curve. A tuned learning rate
+ends far lower on all tasks.
 """
 
 from pathlib import Path
@@ -111,5 +112,5 @@ paper = Paper.of_studies(
         ),
     ),
     draws=draw,
-    seeds=3,
+    seeds=7,
 )

@@ -11,9 +11,9 @@ authors' poster the two end level with four workers, and LSGD leads early with 1
 searched twice and probed. Bits count both directions. Two more experiments put 16 workers in four machines with slow
 links, and let eight workers recover a matrix whose optima are symmetric (18 trials, without probes).
 
-Result: We see the pattern of the poster. With four workers LSGD ends within a point of EASGD, and at equal bits it
-beats both rivals. With 16 it leads early, unless EASGD has β = 0.9. Four leaders are 1.1 points ahead of one, which
-further tuning could just make up. The single leader does best with so few rounds that its curve is one line.
+Result: With four workers LSGD ends within a point of EASGD, as on the poster, and at equal bits it beats both rivals.
+With the settings found, it also leads early with 16 workers, four leaders beat one, and the leader recovers the matrix
+in 55 % of the rounds. But further tuning might undo each of these three leads, so they are not decided.
 """
 
 from pathlib import Path
