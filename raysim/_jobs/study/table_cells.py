@@ -156,6 +156,8 @@ class ColumnCells:
             return "–" if not is_missed else f"{known} of {len(values)} seeds" if known else "never"
         mean = statistics.fmean(values)
         style = f".{decimals}f" if abs(mean) < 1e7 else ".2e"
+        if 0 < abs(mean) < 10**-decimals and self.divisor_and_unit[1] != "%":
+            style = ".2g"  # or small losses beside a large one would all read 0.00
         if len(values) == 1 or (is_cost_column(self.tests.column) and len(set(values)) == 1):
             return f"{mean:{style}}"
         return f"{mean:{style}} ± {statistics.stdev(values):{style}}"

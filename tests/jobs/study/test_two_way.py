@@ -100,6 +100,11 @@ def test_one_bad_cell_leaves_the_others_their_colours_and_their_digits():
     assert "| flood | **5.00 ± 0.14** | 1.00e+09 ± 0.00e+00 |" in made_up(found).table("markdown")
 
 
+def test_a_small_loss_beside_large_ones_keeps_two_digits():
+    found = runs(**{"b, flood": [metrics(0.0015), metrics(0.0017)]})
+    assert "| flood | 5.00 ± 0.14 | **0.0016 ± 0.00014** |" in made_up(found).table("markdown")
+
+
 def test_a_column_that_no_run_has_is_refused():
     with pytest.raises(rs.ConfigError, match=r"column 'f1'\. Known: round, loss"):
         heat_maps(runs(), ["f1"])
