@@ -11,8 +11,8 @@ digits, with 64 images each. Each method is searched twice and probed; FedAvg an
 is the variance of the clients' gradients in the second half of a run, at the authors' learning rate of 0.05. Outside
 their setting, GradAlign trains an MLP on 2,000 images of MNIST in one batch, with ten trials.
 
-Result: FedGA leads FedAvg by 5.5 points at equal exchanges; V falls as β grows. Tuning sets FedProx's μ to 0, which
-makes it FedAvg. FedGA trails SCAFFOLD by 0.9 points with the settings found, so we do not see the paper's lead there.
+Result: FedGA leads FedAvg by 5.8 points at equal exchanges; V falls as β grows. Tuning sets FedProx's μ to 0, which
+makes it FedAvg. FedGA trails SCAFFOLD by 0.7 points with the settings found, so we do not see the paper's lead there.
 On MNIST, small batches beat large ones by 1.5 points, and GradAlign recovers half of that.
 """
 

@@ -7,8 +7,8 @@ An MLP with three hidden layers of 100 learns all of MNIST for 40 epochs, in bat
 trials for its constant learning rate and its momentum, and MaSS for α and κ. Least squares is the paper's hard case for
 momentum, and is tuned on ten seeds.
 
-Result: On least squares, MaSS needs 57 % of SGD's steps, and Nesterov does best without momentum, as the paper
-predicts. On MNIST, tuning chooses α = κ = 1, which makes MaSS plain SGD, so we see no lead. The final loss depends on
+Result: On least squares, MaSS needs 58 % of SGD's steps. It needs half of Nesterov's, but further tuning might undo
+that lead. On MNIST, tuning chooses α = κ = 1, which makes MaSS plain SGD, so we see no lead. The final loss depends on
 when a seed reaches an exact fit; Adam's stays far higher. The authors' own figure for MNIST also shows no lead over SGD
 and Nesterov in the first 25 epochs.
 """
