@@ -20,6 +20,8 @@ from raysim.optimizers import SGD, AdamW
 
 MOVE, DECAY = 3e-3, 1e-4
 """Shares of the parameters' length by which the first gradient and the weight decay move them."""
+DIVERGED = 1e18
+"""Length of a gradient from which its square may overflow float32 in one correct step and not in another."""
 
 
 class ReferenceOptimizer:
@@ -47,13 +49,15 @@ class ReferenceOptimizer:
 
     @torch.no_grad()
     def step(self, tensors: list[Tensor]) -> bool:
-        """Update the tensors that have a gradient. Return False if the first step has no finite one."""
+        """Update the tensors that have a gradient. Return False if the run has diverged, or the first step has none."""
         parameters = [p for p in tensors if p.grad is not None]
         gradients = [p.grad for p in tensors if p.grad is not None]
+        slope = _total_norm(gradients)
+        if not slope < DIVERGED:
+            return False
         if self.same is None:
             length = _total_norm(parameters)
-            slope = _total_norm(gradients)
-            if not parameters or not math.isfinite(length + slope):
+            if not parameters or not math.isfinite(length):
                 return False
             self.same = self._choose_hyperparameters(length, slope, sum(p.numel() for p in parameters))
         (self._apply_adamw_step if self._like is None else self._apply_sgd_step)(parameters, gradients)

@@ -69,3 +69,23 @@ def test_a_running_mean_that_is_zero_in_theory():
         rounds=1,
     )
     assert sim.run(None).status == "finished"
+
+
+@pytest.mark.parametrize("weight", [1e16, 1e17, 1e18, 2e18, 3e18, 1e19])
+def test_weights_that_are_about_to_overflow(weight):
+    """A trial that diverges passes weights at which the square of a gradient is near the limit of float32."""
+
+    def network():
+        layer = nn.Linear(1, 1, bias=False)
+        nn.init.constant_(layer.weight, weight)
+        return layer
+
+    x, y = torch.tensor([[0.35], [2.6]]), torch.zeros(2, 1)
+    sim = rs.Simulation(
+        data=rs.data.Arrays(x, y, x, y),
+        partition=rs.partitions.IID(1),
+        model=network,
+        local=rs.Local(rs.optimizers.MaSS(1e-6, alpha=0.5, kappa=2), epochs=1, batch_size=1),
+        rounds=1,
+    )
+    assert sim.run(None).status in ("finished", "diverged")
