@@ -1,5 +1,6 @@
 """pfl-research's FederatedAveraging, in its own mode for two processes."""
 
+import asyncio
 import os
 import subprocess
 import sys
@@ -31,6 +32,7 @@ def main():
             clock.end_round()
             return super().after_central_iteration(*arguments, **options)
 
+    asyncio.set_event_loop(asyncio.new_event_loop())  # pfl expects one, which Python 3.14 no longer makes
     x, y = map(torch.from_numpy, work.load_clients())
     network, clock = networks.build(), work.Clock()
     network.loss = lambda inputs, labels: F.cross_entropy(network(inputs), labels)
