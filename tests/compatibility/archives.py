@@ -3,6 +3,8 @@
 import shutil
 from pathlib import Path
 
+from raysim._experiment.storage.manifest import FORMAT
+
 HERE = Path(__file__).parent
 RELEASES = (
     "d55aaed",
@@ -15,8 +17,11 @@ RELEASES = (
     "875deda4",
     "b065dd64",
     "9d14b3f8",
+    "e2b337f7",
 )
-"""The commits of formats 1 to 10."""
+"""The commits of formats 1 to 11."""
+EARLIER = RELEASES[: FORMAT - 1]
+"""Those whose folders open with a warning that names the release."""
 ARCHIVES = [
     *sorted(str(file.relative_to(HERE)).removesuffix(".tar.gz") for file in HERE.rglob("*.tar.gz")),
     *(f"sweeps/{release}" for release in RELEASES if (HERE / "sweeps" / release).is_dir()),

@@ -113,10 +113,10 @@ def test_every_folder_opens_as_it_was_stored(archive, tmp_path, monkeypatch, req
     # Some archives leave out the models, which take most of the room. The reports show those runs.
     runs = [folder for folder in parents("run.json") if any(folder.glob("checkpoints/*"))]
     jobs = {
-        check_sweep: parents("trials.jsonl"),
+        check_sweep: [folder for folder in parents("trials.jsonl") if folder.name != "tried"],
         check_variants: parents("variants.json"),
         check_study: parents("*-0/run.json", 1),
-        check_regimes: parents("tried/*.parquet", 1),
+        check_regimes: {*parents("tried/*.parquet", 1), *parents("regimes.json")},
     }
     assert runs or any(jobs.values())
     for folder in runs:

@@ -19,6 +19,7 @@ from raysim._core import torchvision_import
 from raysim._core.user_code import import_paths
 from raysim.data.common import loading, npy_cache
 from tests.compatibility import projects
+from tests.compatibility.archives import EARLIER
 from tests.compatibility.projects import CASES, LABELS, PIXELS, ROWS, scores
 from tests.data.image_files import write_cifar
 from tests.support.commands import call
@@ -58,6 +59,7 @@ ARCHIVED = {
     "875deda4": ("own network",),
     "b065dd64": ("logistic",),
     "9d14b3f8": ("decoupled", "fashion"),
+    "e2b337f7": ("images", "own network", "table"),
 }
 """Projects of each release: mostly of the first that had them, and of the last that misread their data."""
 ONLY_ARCHIVED = {
@@ -143,7 +145,7 @@ def test_a_run(moved, release, name, monkeypatch):
         monkeypatch.setenv("RAYSIM_REPLAY", "0")
     with said() as warned:
         longer = rs.resume(project / "runs/longer", **how)
-    assert ("An earlier release" in warned()) == (release != "today"), warned()
+    assert ("An earlier release" in warned()) == (release in EARLIER), warned()
     if not has_other_images:  # it continues on the corrected images
         np.testing.assert_allclose(longer.x_P, later, atol=0 if release == "today" else 1e-5)
 

@@ -9,7 +9,7 @@ import pytest
 
 import raysim as rs
 from raysim.tuning import Regimes, Sweep, sweep
-from tests.compatibility.archives import RELEASES, contents, unpack
+from tests.compatibility.archives import EARLIER, RELEASES, contents, unpack
 from tests.support.commands import call
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
@@ -28,10 +28,11 @@ def stored_values(folder):
 
 
 def losses(found):
-    return {run.key: run.rows[-1]["loss"] for run in found.runs}
+    """From format 11, sweeps rank by validation examples."""
+    return {run.key: run.rows[-1].get("val_loss", run.rows[-1]["loss"]) for run in found.runs}
 
 
-def resume_sweeps():
+def resume_sweeps(format):
     done, whole = stored_values("sweeps/stopped"), stored_values("sweeps/sweep")
     before = trials("sweeps/stopped")
     assert losses(Sweep.read("sweeps/stopped").run(resume=True)) == pytest.approx(whole, rel=1e-4)
@@ -56,7 +57,7 @@ def resume_sweeps():
     before, stored = contents("sweeps/sweep"), trials("sweeps/sweep")
     sweep("sweep.yaml", overrides=[f"sweep.over.{LR}=[0.01,0.1,0.5]"], folder="sweeps/sweep", resume=True)
     assert [run.values[LR] for key, run in trials("sweeps/sweep").items() if key not in stored] == [0.5] * 4
-    for name in ("sweep.yaml", "trials.jsonl", "best.yaml"):
+    for name in ("sweep.yaml", "trials.jsonl", "best.yaml") if format <= len(EARLIER) else ():
         assert Path(f"sweeps/sweep/earlier-{name}").read_bytes() == before[Path("sweeps/sweep", name)]
 
 
@@ -71,6 +72,16 @@ def resume_study():
 
 
 def resume_regimes(format):
+    if format >= 11:  # from which the runs that were tried are stored as a sweep's
+        regimes = Regimes.from_yaml(Path("regimes.yaml").read_text(), name="regimes")
+        done = Path("regimes-stopped/tried/trials.jsonl").read_text()
+        whole = contents("regimes", "trials.jsonl")
+        tables = [regimes.run(folder=folder).table() for folder in ("regimes", "regimes-stopped")]
+        pd.testing.assert_frame_equal(*tables, rtol=1e-4)
+        assert done
+        assert Path("regimes-stopped/tried/trials.jsonl").read_text().startswith(done)
+        assert contents("regimes", "trials.jsonl") == whole
+        return
     before = contents("regimes", "*.parquet"), contents("regimes", "regimes.csv")
     Regimes.from_yaml(Path("regimes.yaml").read_text(), name="regimes").run(folder="regimes")
     assert Path("regimes/tried/trials.jsonl").exists() == (format < 7)  # those chose on test examples
@@ -79,18 +90,18 @@ def resume_regimes(format):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("format", range(1, 11))
+@pytest.mark.parametrize("format", range(1, len(RELEASES) + 1))
 def test_the_jobs_of_each_format_resume(format, tmp_path, monkeypatch):
     unpack(f"sweeps/{RELEASES[format - 1]}", tmp_path)
     monkeypatch.chdir(tmp_path)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        resume_sweeps()
+        resume_sweeps(format)
         resume_study()
         resume_regimes(format)
     said = [str(each.message) for each in caught if "An earlier release" in str(each.message)]
-    assert len(said) == 6  # once for each folder
-    assert f"raysim, 0.{format}.0" in said[4]  # a study's runs tell formats 2 and 3 apart
+    assert len(said) == (6 if format <= len(EARLIER) else 0)  # once for each folder
+    assert not said or f"raysim, 0.{format}.0" in said[4]  # a study's runs tell formats 2 and 3 apart
 
     monkeypatch.setattr("raysim._tools.planning.measure_rounds.calibrate", None)  # it is not measured again
     assert call("plan", "experiment.yaml", "--no-ray", "--calibration", "calibration.json") == 0

@@ -22,7 +22,7 @@ from safetensors.torch import load_file
 import raysim as rs
 from raysim._experiment.storage.manifest import FORMAT
 from tests.compatibility import make_runs
-from tests.compatibility.archives import RELEASES, contents
+from tests.compatibility.archives import EARLIER, RELEASES, contents
 from tests.support.commands import call
 
 HERE = Path(__file__).parent
@@ -64,6 +64,7 @@ RESUMED = {
     "875deda4": ("own", "private examples"),
     "b065dd64": ("feedback", "table of numbers"),
     "9d14b3f8": ("buffered", "moments", "patience"),
+    "e2b337f7": ("asynchronous", "own", "private", "table of numbers"),
 }  # fmt: skip
 """Each kind of run, mostly from the first release that computed it rightly, which takes the most migrations."""
 RUNS = [(release, name) for release in RELEASES for name in RESUMED[release]]
@@ -112,6 +113,7 @@ def write_new_place(folder, file):
 @pytest.mark.filterwarnings("ignore:.*this is the global model")
 @pytest.mark.parametrize(("release", "name"), RUNS, ids=str)
 @pytest.mark.filterwarnings("ignore:.*may have changed")  # see test_unknown_digests.py
+@pytest.mark.usefixtures("secret_noise")
 def test_a_run_goes_on_and_ends_as_it_would_have_ended(old, release, name, monkeypatch):
     was_wrong = (release, name) in CORRECTED
     if was_wrong:
@@ -134,8 +136,8 @@ def test_a_run_goes_on_and_ends_as_it_would_have_ended(old, release, name, monke
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("format", "release"), list(enumerate(RELEASES, 1)))
-def test_each_format_is_read_unchanged_names_its_release_once_and_resumes(old, format, release):
+@pytest.mark.parametrize(("format", "release"), list(enumerate(EARLIER, 1)))
+def test_each_earlier_format_is_read_unchanged_names_its_release_once_and_resumes(old, format, release):
     place = old(release, "scaffold")
     files = lambda: contents(place / "run")
     before = files()
