@@ -10,8 +10,8 @@ in the three ranges below. The paper's critical sizes are bounds for its own set
 SGD's is 53 instead of 16. On MNIST, the MLP above trains to a loss of 0.2.
 
 Result: On least squares, MaSS's slopes are −0.98, −0.44 and −0.04; the interval of the second just crosses its
-threshold. On MNIST, steps fall in proportion up to batches of 64 and then level off, but seeds differ threefold at
-4,096.
+threshold. On MNIST, steps fall in proportion up to batches of 64, and level off from 256. The last slope has no value,
+since the settings tuned for 4,096 miss the target on one of the five seeds.
 """
 
 import functools
