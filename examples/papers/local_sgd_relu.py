@@ -9,7 +9,7 @@ theory, with three hidden layers of 32, 128 or 512 neurons. Each width and numbe
 
 Result: The training loss falls like one over the square root of the rounds, and the distance stays bounded. That fits
 polynomial time, but it is not the exponential decay of the theory's far wider networks. Sixteen local steps lower the
-loss by 15 %, which better tuning might undo: a single step allows a larger learning rate.
+loss by 21 %, which better tuning might undo: a single step allows a larger learning rate.
 """
 
 from pathlib import Path
@@ -112,4 +112,5 @@ paper = Paper.of_studies(
         ),
     ),
     draws=draw,
+    seeds=18,
 )
