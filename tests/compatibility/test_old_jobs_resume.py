@@ -71,17 +71,19 @@ def resume_study():
         assert [table["loss"].iloc[-1] for table in tables] == pytest.approx(then, rel=1e-4)
 
 
-def resume_regimes(format):
-    if format >= 11:  # from which the runs that were tried are stored as a sweep's
-        regimes = Regimes.from_yaml(Path("regimes.yaml").read_text(), name="regimes")
-        done = Path("regimes-stopped/tried/trials.jsonl").read_text()
-        whole = contents("regimes", "trials.jsonl")
-        tables = [regimes.run(folder=folder).table() for folder in ("regimes", "regimes-stopped")]
-        pd.testing.assert_frame_equal(*tables, rtol=1e-4)
-        assert done
-        assert Path("regimes-stopped/tried/trials.jsonl").read_text().startswith(done)
-        assert contents("regimes", "trials.jsonl") == whole
-        return
+def resume_regimes():
+    """From format 11, the runs that were tried are stored as those of a sweep."""
+    regimes = Regimes.from_yaml(Path("regimes.yaml").read_text(), name="regimes")
+    done = Path("regimes-stopped/tried/trials.jsonl").read_text()
+    whole = contents("regimes", "trials.jsonl")
+    tables = [regimes.run(folder=folder).table() for folder in ("regimes", "regimes-stopped")]
+    pd.testing.assert_frame_equal(*tables, rtol=1e-4)
+    assert done
+    assert Path("regimes-stopped/tried/trials.jsonl").read_text().startswith(done)
+    assert contents("regimes", "trials.jsonl") == whole
+
+
+def resume_regimes_from_parquet(format):
     before = contents("regimes", "*.parquet"), contents("regimes", "regimes.csv")
     Regimes.from_yaml(Path("regimes.yaml").read_text(), name="regimes").run(folder="regimes")
     assert Path("regimes/tried/trials.jsonl").exists() == (format < 7)  # those chose on test examples
@@ -98,7 +100,10 @@ def test_the_jobs_of_each_format_resume(format, tmp_path, monkeypatch):
         warnings.simplefilter("always")
         resume_sweeps(format)
         resume_study()
-        resume_regimes(format)
+        if format < 11:
+            resume_regimes_from_parquet(format)
+        else:
+            resume_regimes()
     said = [str(each.message) for each in caught if "An earlier release" in str(each.message)]
     assert len(said) == (6 if format <= len(EARLIER) else 0)  # once for each folder
     assert not said or f"raysim, 0.{format}.0" in said[4]  # a study's runs tell formats 2 and 3 apart

@@ -164,7 +164,7 @@ def test_a_run_that_its_release_computed_otherwise_is_refused(old):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [RELEASES[0], RELEASES[-1]])
+@pytest.mark.parametrize("release", [EARLIER[0], EARLIER[-1]])
 def test_a_run_without_a_checkpoint_begins_again(old, release):
     place = old(release, "feddyn")
     shutil.rmtree(place / "run" / "checkpoints")
@@ -175,7 +175,7 @@ def test_a_run_without_a_checkpoint_begins_again(old, release):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [RELEASES[0], RELEASES[-1]])
+@pytest.mark.parametrize("release", [EARLIER[0], EARLIER[-1]])
 def test_a_run_that_diverged_is_read(old, release, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     folder = old(release, "diverged") / "end"

@@ -1,5 +1,6 @@
 """An audit of a healthy run raises no alarm, which would be a warning, and changes no bit."""
 
+import warnings
 from dataclasses import replace
 
 import pytest
@@ -88,4 +89,6 @@ def test_weights_that_are_about_to_overflow(weight):
         local=rs.Local(rs.optimizers.MaSS(1e-6, alpha=0.5, kappa=2), epochs=1, batch_size=1),
         rounds=1,
     )
-    assert sim.run(None).status in ("finished", "diverged")
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        sim.run(None)
+    assert not [each.message for each in caught if "as in PyTorch" in str(each.message)]
