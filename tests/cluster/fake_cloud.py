@@ -11,6 +11,7 @@ import yaml
 
 from tests.cluster.launchers import launcher, workers
 from tests.support.processes import family, kill
+from tests.support.ray_head import start_head
 
 IP = "127.0.0.2"  # loopback that Ray does not replace by the machine's own address
 HEAD = "f" * 51 + "00000"  # what the fake provider calls the head
@@ -78,7 +79,7 @@ class FakeCloud:
             "RAY_prestart_worker_first_driver": "0",  # one for each of a node's CPUs
             "RAY_enable_worker_prestart": "0",
         }
-        options = {"autoscaling-config": config, "node-ip-address": IP, "temp-dir": self.home}
+        options = {"autoscaling-config": config, "node-ip-address": IP}
         options |= {
             "num-cpus": 0,
             "num-gpus": 0,
@@ -86,13 +87,8 @@ class FakeCloud:
             "include-dashboard": False,
         }
         options |= {name: PORT + i for i, name in enumerate(PORTS)}
-        command = [str(Path(sys.executable).with_name("ray")), "start", "--head", "--disable-usage-stats"]
-        command += [f"--{name}={value}" for name, value in options.items()]
         env = {k: v for k, v in self.env.items() if k != "RAY_ADDRESS"} | head
-        done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=240, check=False)
-        if done.returncode:
-            self.__exit__()
-            raise RuntimeError(done.stdout + done.stderr)
+        start_head(self.home, lambda: options, env, self.__exit__)
         return self
 
     def _config(self):

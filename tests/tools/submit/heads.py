@@ -4,14 +4,13 @@ import os
 import secrets
 import shutil
 import socket
-import subprocess
-import sys
 import tempfile
 import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from tests.support.processes import kill
+from tests.support.ray_head import start_head
 
 PORTS = range(22001, 23000)
 
@@ -41,8 +40,6 @@ class Head:
     def start(self):
         """Start it, and wait until it serves."""
         home, authenticated = self.home, self.authenticated
-        self.port, dashboard, client, agent, grpc, metrics = free_ports(6)
-        self.address = f"http://127.0.0.1:{dashboard}"
         (home / "token").write_text(self.token)
         (home / "token").chmod(0o600)
         (home / "home").mkdir()
@@ -55,7 +52,13 @@ class Head:
         environment["RAY_AUTH_MODE"] = "token" if authenticated else "disabled"
         if authenticated:
             environment["RAY_AUTH_TOKEN_PATH"] = str(home / "token")
-        options = {
+        start_head(home, self._choose_options, environment, self.end)
+
+    def _choose_options(self):
+        """Each attempt has new ports, since another process may take one before Ray does."""
+        self.port, dashboard, client, agent, grpc, metrics = free_ports(6)
+        self.address = f"http://127.0.0.1:{dashboard}"
+        return {
             "node-ip-address": "127.0.0.1",
             "port": self.port,
             "dashboard-host": "127.0.0.1",
@@ -69,13 +72,7 @@ class Head:
             "num-cpus": self.cpus,
             "num-gpus": 0,
             "object-store-memory": 150_000_000,
-            "temp-dir": home,
         }
-        command = [str(Path(sys.executable).with_name("ray")), "start", "--head", "--disable-usage-stats"]
-        command += [f"--{name}={value}" for name, value in options.items()]
-        pipes = {"capture_output": True, "text": True}
-        done = subprocess.run(command, env=environment, timeout=240, check=False, **pipes)
-        assert done.returncode == 0, done.stdout + done.stderr
 
     @property
     def runs(self):
