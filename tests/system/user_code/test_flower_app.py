@@ -41,11 +41,19 @@ class Grid:
     def get_node_ids(self):
         return list(self.contexts)
 
-    def send_and_receive(self, messages, timeout=None):
-        def alone(message):  # nodes do not share records
-            return Message(content=RecordDict(dict(message.content)), metadata=message.metadata)
+    def push_messages(self, messages):
+        self.replies = {}
+        for message in messages:
+            metadata = message.metadata
+            metadata.__dict__["_message_id"] = str(metadata.dst_node_id)  # as Flower's own grids do
+            alone = Message(
+                content=RecordDict(dict(message.content)), metadata=metadata
+            )  # nodes share no records
+            self.replies[metadata.message_id] = self.app(alone, self.contexts[metadata.dst_node_id])
+        return list(self.replies)
 
-        return [self.app(alone(m), self.contexts[m.metadata.dst_node_id]) for m in messages]
+    def pull_messages(self, ids):
+        return [reply for name, reply in self.replies.items() if name in ids]
 
 
 @pytest.fixture
