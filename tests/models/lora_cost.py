@@ -49,6 +49,8 @@ def held_bytes():
             torch._C._functorch.is_functorch_wrapped_tensor
         )  # what is left of a vmap holds no memory itself
         tensors = [t for t in tensors if t.layout == torch.strided and not t.is_meta and not wrapped(t)]
+        # Nor does what an export with torch 2.9 leaves behind, whose address cannot be read.
+        tensors = [t for t in tensors if not torch._is_functional_tensor(t)]
         pieces = {t.untyped_storage().data_ptr(): t.untyped_storage().nbytes() for t in tensors}
     return sum(pieces.values())
 
